@@ -74,6 +74,8 @@ def named_screen(words: Sequence[str]) -> tuple[str, str] | None:
 
     name, *rest = words
     screen = find_command(name, NOUNS)
+    if screen is None and name.startswith("cluster-") and not rest:  # as an alarm names it
+        return "overview", name
     if screen is None:
         raise UsageError(f"screen {name}", "it does not exist", f"use one of {', '.join(noun.name for noun in NOUNS)}")
     if rest and not screen.takes:

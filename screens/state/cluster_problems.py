@@ -51,7 +51,7 @@ def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
     """Return the symbol of a cluster: its worst problem, or how well its state is known. None is good too soon."""
     if problems := problems_of(cluster, fleet):
         return problems[0].mark
-    check = fleet.check(cluster)
+    check = fleet.check(cluster).current
     # What a check of the evidence found is among the problems, unless it was repaired since.
     if check.coverage or (check.report is None and fleet.is_checked(cluster)):
         mark = Mark.REPORTED

@@ -151,7 +151,7 @@ def _keys_mark(cluster: Cluster, fleet: FleetState) -> Mark | None:
     for problem in problems_of(cluster, fleet):
         if screen_of(problem) == "sync":
             return problem.mark
-    check = fleet.check(cluster)
+    check = fleet.check(cluster).current
     if fleet.is_checked(cluster):
         return Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else Mark.REPORTED
     if check.running:

@@ -440,9 +440,7 @@ class ContextSession:
         return run
 
     def due_checks(self) -> tuple[Cluster, ...]:
-        """Return the clusters to check automatically: only in the lab, and only those with an old check."""
-        if not self.conveniences.free_reads:
-            return ()
+        """Return the clusters to check automatically: those repaired here; in the lab, all with an old check."""
         return tuple(cluster for cluster in self.fleet.clusters or () if self._is_due(cluster))
 
     async def backups(self, cluster: Cluster) -> tuple[Backup, ...]:
@@ -490,6 +488,10 @@ class ContextSession:
         check = self.fleet.check(cluster)
         if not cluster.state.in_service or check.running:
             return False
+        if not self.conveniences.free_reads:
+            ends = [run.ended for run in self.fleet.runs if run.plan.cluster_id == cluster.cluster_id]
+            was_changed = any(end and check.ended and end > check.ended for end in ends)
+            return was_changed and check.is_overtaken and not check.login_refused
         if any(run.running and run.plan.noun == "cluster up" for run in self.fleet.runs):
             return False  # the crypto user may not exist yet
         if check.login_refused or self._outdated(cluster.cluster_id):

@@ -97,7 +97,7 @@ class FleetState(NamedTuple):
 
     def is_checked(self, cluster: Cluster) -> bool:
         """Return whether keys were checked while the UI was open: by a view, or by whatever stored a passed check."""
-        if self.check(cluster).complete:
+        if self.check(cluster).current.complete:
             return True
         facts = self.facts(cluster)
         stored = facts.last_check if facts else None

@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.status.rules.facts import Comparison, Facts
-from hsmctl.status.rules.own_check import with_check, with_cluster
+from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
@@ -67,7 +67,14 @@ class KnownFacts:
                 del self._read[cluster.cluster_id]
         self._judged = {cluster.cluster_id: self._status(cluster, fleet, now) for cluster in fleet.clusters or ()}
         statuses = {cluster_id: status for cluster_id, (_, status) in self._judged.items()}
+        checks = dict(fleet.checks)
+        for cluster_id, status in statuses.items():
+            if status.facts and (check := checks.get(cluster_id)):
+                overtaken = not check.waiting_for and is_overtaken(check.memory, status.facts.memory)
+                if overtaken != check.is_overtaken:
+                    checks[cluster_id] = replace(check, is_overtaken=overtaken)
         return fleet._replace(
+            checks=checks,
             opened_at=fleet.opened_at or now,
             problems={cluster_id: _listed(status.problems) for cluster_id, status in statuses.items()},
             statuses={cluster_id: status for cluster_id, status in statuses.items() if cluster_id in self._read},

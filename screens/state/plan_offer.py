@@ -11,6 +11,7 @@ if TYPE_CHECKING:
 
     from hsmctl.app.plan_secrets import Question
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.base.settings import Context
     from hsmctl.change.rules.plan import Plan
 
 
@@ -36,3 +37,5 @@ class PlanOffer:
     """The cluster whose HSMs it changes, as it was when the plan was made."""
     cluster_name: str = ""
     """The name of the plan's cluster, unless another cluster has it too."""
+    context: Context | None = None
+    """The context that its suggested commands name."""

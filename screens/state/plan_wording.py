@@ -5,7 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
+from hsmctl.screens.state.shell_commands import for_shell
+
 from hsmctl.base.command import Advice, OptionAdvice, for_cluster, joined, parts_of
+from hsmctl.base.settings import Context
 from hsmctl.change.rules.plan import Plan, Precondition
 
 CLIENTS_BOX = "Update the client hosts"
@@ -33,16 +36,17 @@ class PlanWording:
 
     cluster_id: str = ""
     cluster_name: str = ""
+    context: Context | None = None
 
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps and warnings reworded."""
         steps = tuple(replace(step, says=self.named(step.says)) for step in plan.steps)
-        warnings = tuple(self.named(for_cluster(_with_fields(warning), self.cluster_id)) for warning in plan.warnings)
+        warnings = tuple(self.named(self._advice(warning)) for warning in plan.warnings)
         return replace(plan, title=self.named(plan.title), steps=steps, warnings=warnings)
 
     def check(self, check: Precondition) -> Precondition:
         """Return the check, reworded."""
-        fix = for_cluster(_with_fields(check.fix), self.cluster_id)
+        fix = self._advice(check.fix)
         what = self.named(check.what)
         problem = self.named(check.problem)
         return replace(check, what=what, problem=problem, why=self.named(check.why), fix=fix)
@@ -64,6 +68,8 @@ class PlanWording:
                 words[index] = word.replace(self.cluster_id, self.cluster_name)
         return " ".join(words)
 
-
-def _with_fields(text: str) -> str:
-    return joined("", (part.in_window if isinstance(part, OptionAdvice) else part for part in parts_of(text)))
+    def _advice(self, text: str) -> str:
+        text = joined("", (part.in_window if isinstance(part, OptionAdvice) else part for part in parts_of(text)))
+        if self.context:
+            return for_shell(text, self.context, self.cluster_id)
+        return for_cluster(text, self.cluster_id)

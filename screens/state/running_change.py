@@ -34,6 +34,8 @@ class RunningChange:
     done: int = 0
     took: Mapping[int, timedelta] = field(default_factory=dict)
     """The time of each step that was finished in this run, by its number."""
+    results: Mapping[str, str] = field(default_factory=dict)
+    """What these steps returned, such as new ids."""
     messages: tuple[tuple[datetime, str], ...] = ()
     ended: datetime | None = None
     error: HsmctlError | None = None
@@ -92,7 +94,8 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
             return _with_message(replace(run, number=number, step_began=now), step.says, now)
         case StepProgress(_, text, _, _):
             return _with_message(run, text, now)
-        case StepDone(number, _):
+        case StepDone(number, results):
+            run = replace(run, results={**run.results, **results})
             return replace(run, done=number, took={**run.took, number: now - (run.step_began or now)})
         case OperationFinished():
             return replace(_with_message(run, "done", now), ended=now)

@@ -65,6 +65,15 @@ class SyncCheck:
     """When the last check ended."""
     memory: Outcome[Memory] | None = None
     """What was remembered of the cluster right after it."""
+    is_overtaken: bool = False
+    """Whether a later look has found or closed a problem."""
+
+    @property
+    def current(self) -> SyncCheck:
+        """The check, without its results if they are outdated."""
+        if self.is_overtaken:
+            return SyncCheck(past=self.past, running=self.running, error=self.error)
+        return self
 
     @property
     def report(self) -> Report | None:

@@ -307,11 +307,17 @@ class _FormRun:
         def before() -> None:
             self.settings.save()
             self._select_result(values)
+            if self.screen.table.id in ("hsms", "kms"):  # AWS chooses their ids
+                self.screen.table.select_returned(partial(self._returned_ids, len(self.session.fleet.runs)))
 
         try:
             return await confirm_and_apply(self.screen, self.window, again, line, made=plan, before=before)
         finally:
             self.settings.drop()
+
+    def _returned_ids(self, run_index: int) -> Iterable[str]:
+        runs = self.session.fleet.runs
+        return runs[run_index].results.values() if run_index < len(runs) else ()
 
     def _select_result(self, values: FieldValues) -> None:
         table_id, field_name = _RESULT_NAMES.get(self.form.path, ("", ""))

@@ -28,10 +28,10 @@ from hsmctl.screens.views import fleet_empty
 from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.overall_screen import OverallScreen
-from hsmctl.screens.views.problem_panel import ProblemPanel
+from hsmctl.screens.views.problem_panel import ProblemPanel, problem_keys
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, fact_lines
-from hsmctl.screens.widgets.glyph import Spans
+from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap
 from hsmctl.screens.widgets.panel import Panel, Split
 from hsmctl.screens.widgets.table import Table
 from textual import on
@@ -58,7 +58,7 @@ class FleetScreen(OverallScreen):
         self.clusters: Table[Cluster | ShownToken] = Table((), _identity, id="clusters")
         connection = sessions.members[0].connection
         self._last_known = _last_known_state(sessions)
-        self._problems_panel = ProblemPanel(connection.clock.now, of_several=True)
+        self._problems_panel = ProblemPanel(connection.clock.now, of_several=True, keys=self._problem_keys)
         self._on_problems = False
         self._figures = Detail()
         super().__init__(sessions, self.clusters)
@@ -158,6 +158,7 @@ class FleetScreen(OverallScreen):
             self._problems_panel.show(())
         self._below.display = bool(fleet.clusters)
         self.list_panel.set_class(bool(fleet.clusters), "fitted")
+        self._explain_problem()
         self.call_after_refresh(self._moved)
 
     def _show_answers(self, fleet: FleetState) -> None:
@@ -224,10 +225,34 @@ class FleetScreen(OverallScreen):
         else:
             self.hsmctl_app.go("overview", self.cluster)
 
+    async def action_fix(self) -> None:
+        """Open the fix of the problem that is explained; if that is not selected, only select it."""
+        problems = self._problems_panel.table
+        if self._on_problems and problems.is_selection_gone and problems.rows.items:
+            problems.action_move(1)
+        elif self.problem or self.selected_fix or problems.current is None:
+            await super().action_fix()
+        elif not (problems.current.cluster and self.clusters.select(problems.current.cluster.cluster_id)):
+            problems.focus()
+
+    def _problem_keys(self, problem: Problem, width: int) -> Spans:
+        if self.problem or self.selected_fix:
+            return problem_keys(problem, width)
+        return ("   ", TextRole.PLAIN), *keycap("f", "Select")
+
+    @on(Table.Moved)
+    def _explain_problem(self) -> None:
+        """Explain the problem that `f` is about."""
+        problems = self._problems_panel.table
+        if not self._on_problems and problems.rows.items:
+            problems.select((self.problem or problems.rows.items[0]).identity)
+        problems.explain_again()
+
     def on_descendant_focus(self, event: DescendantFocus) -> None:
         """Note which list is meant; a command line or a window does not change that."""
         if isinstance(event.widget, Table) and self._on_problems != (event.widget is self._problems_panel.table):
             self._on_problems = not self._on_problems
+            self._explain_problem()
             self._moved()
 
     def _detail(self, room: Size) -> Iterable[Spans]:

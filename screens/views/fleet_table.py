@@ -14,7 +14,7 @@ from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.views.check_verdict import result_age, result_cell, result_words, token_status
+from hsmctl.screens.views.check_verdict import result_age, result_cell, token_status
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
@@ -76,7 +76,7 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         return sessions.members[0].connection.clock.now()
 
     def check(cluster: Cluster) -> SyncCheck:
-        return sessions.fleet.check(cluster)
+        return sessions.fleet.check(cluster).current
 
     def mark(cluster: Cluster) -> Spans:
         return sign(cluster_mark(cluster, sessions.fleet)), (f" {cluster_name(cluster)}", TextRole.STRONG)
@@ -85,9 +85,16 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         return next((problem.brief for problem in problems_of(cluster, sessions.fleet)), "")
 
     def sync(cluster: Cluster) -> Spans:
-        if cluster.state.in_service:
-            return result_cell(check(cluster), now())
-        return (("–", TextRole.MUTED),)
+        if not cluster.state.in_service:
+            return (("–", TextRole.MUTED),)
+        own_check = check(cluster)
+        if not (own_check.at or own_check.running or own_check.error):
+            for problem in problems_of(cluster, sessions.fleet):
+                if problem.details:
+                    return sign(problem.mark), (" unresolved", TextRole.PLAIN)
+            if sessions.fleet.is_checked(cluster):
+                return sign(Mark.REPORTED), (" no differences", TextRole.PLAIN)
+        return result_cell(own_check, now())
 
     return (
         TableColumn(heading=("CLUSTER",), text=cluster_name, draw=mark, width=10, grows=True),
@@ -95,7 +102,7 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         TableColumn(heading=("STATE",), text=lambda cluster: state_word(cluster.state), width=6, grows=True),
         TableColumn(heading=("HSMS",), text=_hsms, draw=_hsms_drawn, width=5, align_right=True),
         TableColumn(
-            heading=("SYNC",), text=lambda cluster: result_words(check(cluster)), draw=sync, width=14, grows=True
+            heading=("SYNC",), text=lambda cluster: sync(cluster)[-1][0].strip(), draw=sync, width=14, grows=True
         ),
         TableColumn(
             heading=("AGE",),

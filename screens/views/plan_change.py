@@ -201,7 +201,9 @@ class _Review:
         secrets = PlanSecrets(connection, new_operation("", plans[0]))
         fixes = plan_fixes(plans, self._screen)
         name = self._cluster_name(plans[0])
-        return PlanOffer(plans[0], without_clients, secrets.questions(), fixes, cluster, name), secrets
+        return PlanOffer(
+            plans[0], without_clients, secrets.questions(), fixes, cluster, name, connection.context
+        ), secrets
 
     def _cluster_name(self, plan: Plan) -> str:
         names = {cluster.cluster_id: cluster.name for cluster in self._session.fleet.clusters or ()}
@@ -214,7 +216,10 @@ class _Review:
         """Find out what the unfinished steps need."""
         self.secrets = await call(partial(PlanSecrets, self._session.connection, operation))
         questions = await call(self.secrets.questions, seconds=PLAN_SECONDS)
-        return PlanOffer(operation.plan, questions=questions, cluster_name=self._cluster_name(operation.plan))
+        name = self._cluster_name(operation.plan)
+        return PlanOffer(
+            operation.plan, questions=questions, cluster_name=name, context=self._session.connection.context
+        )
 
     async def accept(self, answers: Mapping[Question, Secret]) -> Refusal | None:
         """Test the typed passwords."""

@@ -184,6 +184,9 @@ def _problem_count(sessions: SessionGroup) -> Spans:
     if passed_at := sessions.fleet.oldest_pass:
         now = sessions.members[0].connection.clock.now()
         return sign(Mark.UNPROVEN), (f" keys checked {age(now, passed_at)} ago", TextRole.MUTED)
+    checked = [sessions.fleet.is_checked(cluster) for cluster in sessions.fleet.clusters or ()]
+    if any(checked):
+        return sign(Mark.UNPROVEN), (f" {counted(checked.count(False), 'cluster')} not checked", TextRole.MUTED)
     return sign(Mark.UNPROVEN), (" keys not checked", TextRole.MUTED)
 
 

@@ -49,7 +49,6 @@ from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
-from hsmctl.status.rules.own_check import is_overtaken
 from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     CoverageFinding,
@@ -119,8 +118,6 @@ class SyncScreen(ClusterOrTokenScreen):
     def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._unfolded = False
         self._searching = False
-        self._overtaken: SyncCheck | None = None
-        """The last check, if a later look has found or closed a problem."""
         self._checked_from: tuple[Hashable] | None = None
         """While a check that the user asked for is running: the row that was selected then."""
         self._rows_made_from: tuple[object, ...] = ()
@@ -141,10 +138,7 @@ class SyncScreen(ClusterOrTokenScreen):
     @property
     def check(self) -> SyncCheck:
         """The last check; without its results if they are outdated, so that the open problems are shown."""
-        check = super().check
-        if check is self._overtaken:
-            return SyncCheck(past=check.past, running=check.running, error=check.error)
-        return check
+        return super().check.current
 
     @property
     def data_time(self) -> datetime | None:
@@ -211,11 +205,6 @@ class SyncScreen(ClusterOrTokenScreen):
 
     def show(self) -> None:
         """Show the check, complete or not."""
-        own_check = super().check
-        facts = self.fleet.facts(self.cluster)
-        self._overtaken = None
-        if facts and not own_check.waiting_for and is_overtaken(own_check.memory, facts.memory):
-            self._overtaken = own_check
         check = self.check
         self.verdict.draw(self._verdict)
         made_from = (check.coverage or check.judgement or self._stored(), check.waiting_for, check.running)
@@ -255,7 +244,7 @@ class SyncScreen(ClusterOrTokenScreen):
     def reload(self) -> None:
         """Check again after a change, which may have been the repair. The lab and tokens are checked anyway."""
         check = super().check
-        if not (check.at and (self._overtaken or self._finding(first=True))) or check.login_refused:
+        if not (check.at and (check.is_overtaken or self._finding(first=True))) or check.login_refused:
             return
         if self.cluster and not self.session.conveniences.free_reads:
             self.hsmctl_app.check(self.cluster)

@@ -168,7 +168,7 @@ class ConfirmWindow(Window[Plan | None]):
         if self._offer.without_clients and not self._updates_clients:
             plan = self._offer.without_clients
         self._plan = plan
-        self._wording = PlanWording(plan.cluster_id or "", self._offer.cluster_name)
+        self._wording = PlanWording(plan.cluster_id or "", self._offer.cluster_name, self._offer.context)
         self._deleted_name = deleted_name(plan, self._done, self._target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()
         self._asked_text = self._deleted_name
@@ -188,7 +188,7 @@ class ConfirmWindow(Window[Plan | None]):
             frame_class = "-grave"
         else:
             self._apply = Button("Apply", "primary", id="apply", compact=True)
-        if plan.cluster_id and plan.cluster_id not in plan.title:
+        if plan.cluster_id and plan.cluster_id not in plan.title and plan.noun != "cluster up":
             title += f" in {self._offer.cluster_name or plan.cluster_id}"
         elif plan.noun == "key" and not plan.cluster_id and plan.subject not in ("", *plan.title.split()):
             title += f" on {plan.subject}"

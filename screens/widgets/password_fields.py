@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.widgets.column import wrap_text
 from hsmctl.screens.widgets.glyph import TextRole, content
 from textual.containers import HorizontalGroup
 from textual.widgets import Input, Static
@@ -33,10 +34,10 @@ class PasswordFields:
 
     def rows(self) -> Iterator[HorizontalGroup]:
         """Yield a row for each question."""
-        labels = {question: shortened(capital(question.prompt), _LONGEST_LABEL) for question in self._fields}
-        width = max(map(len, labels.values()), default=0)
+        labels = {question: _label_lines(question) for question in self._fields}
+        width = max((len(line) for lines in labels.values() for line in lines), default=0)
         for question, fields in self._fields.items():
-            label = Static(content([((labels[question].ljust(width), TextRole.PLAIN),)]))
+            label = Static(content([((line.ljust(width), TextRole.PLAIN),) for line in labels[question]]))
             yield HorizontalGroup(label, *fields, classes="password")
 
     @property
@@ -60,3 +61,9 @@ class PasswordFields:
         for field in self._fields[question]:
             field.value = ""
         self._fields[question][0].focus(scroll_visible=False)
+
+
+def _label_lines(question: Question) -> Sequence[str]:
+    if question.prompt.cluster:
+        return wrap_text(capital(question.prompt), _LONGEST_LABEL)
+    return [shortened(capital(question.prompt), _LONGEST_LABEL)]

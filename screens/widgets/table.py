@@ -569,6 +569,17 @@ class Table(TableView[Item], can_focus=True):
         self._awaited = result
         self._select_awaited()
 
+    def select_returned(self, returned_ids: Callable[[], Iterable[str]]) -> None:
+        """Select the first new item whose identity a running command returns, once it is listed."""
+        earlier = set(map(self._identity, self.rows.items))
+
+        def result() -> Hashable:
+            added = set(map(self._identity, self._shown)) - earlier
+            return next((identity for identity in returned_ids() if identity in added), None)
+
+        self._awaited = result
+        self._select_awaited()
+
     def clear(self) -> None:
         """Remove all rows; the selected one is selected again when it returns."""
         selected = self.current_identity

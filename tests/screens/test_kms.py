@@ -19,3 +19,14 @@ async def test_a_failed_key_store_is_explained_and_its_repair_offered(tmp_path):
         stage.app.session.arming.arm()
         await stage.enter("repair_store")
         await stage.sees("kms store repair orders")
+
+
+async def test_a_new_key_is_selected(tmp_path):
+    async with staged(KmsWorld(tmp_path).connected().hsmctl(), (120, 40)) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("M")
+        await stage.sees("orders")
+        await stage.enter("kms key create --alias invoices")
+        await stage.sees("What happens")
+        await stage.press("ctrl+j")
+        await stage.until(lambda: stage.app.current_screen.table.current.key == "alias/invoices", "the new key")

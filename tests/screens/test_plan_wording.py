@@ -11,6 +11,7 @@ from support.screens.stage import staged
 from support.world import CLUSTER, World
 
 from hsmctl.base.command import Command, OptionAdvice, waive
+from hsmctl.base.settings import Context
 from hsmctl.change.rules.plan import Effect, Precondition, Step
 
 WORDING = PlanWording(CLUSTER, "orders")
@@ -63,3 +64,8 @@ async def test_a_plan_has_the_name_of_its_cluster_unless_two_have_it(tmp_path, o
         stage.app.session.arming.arm()
         await stage.enter(f"hsm add {CLUSTER}")
         await stage.sees(f"Add 1 HSM to {shown}")
+
+
+def test_advice_names_the_context():
+    check = Precondition(what="", holds=False, fix=Command("sync check", cluster=CLUSTER))
+    assert "--context prod" in replace(WORDING, context=Context(name="prod")).check(check).fix

@@ -116,6 +116,8 @@ async def test_a_check_that_passes_elsewhere_while_the_ui_is_open_counts():
         await stage.sees("✓ HEALTHY", "✓ Key sync", "✓ no problems")
         await stage.press("s")
         await stage.sees("✓ PASSED")
+        await stage.press("0")
+        await stage.sees("✓ no differences")
 
 
 def test_facts_from_before_a_replacement_make_no_problem_of_either_hsm():
@@ -159,3 +161,26 @@ async def test_a_blocked_path_takes_the_place_of_the_check_that_could_not_connec
         vars(world.network).update(vars(SnapshotNetwork(scenario("client-without-the-group")["snapshot"])))
         await stage.press("r")
         await stage.sees("f  Show the blocked hop")
+
+
+async def test_a_repair_outdates_the_check_in_every_view_and_only_an_own_one_repeats_it():
+    world = World()
+    users = world.consoles.cluster.users[HSMS[0]]
+    user = users.pop("app_user")
+    async with opened(world, PROD, SIZE) as stage:
+        await stage.press("c")
+        await stage.sees("× not in sync")
+        users["app_user"] = user
+        await stage.press("u")
+        await stage.sees("the same on every HSM")
+        await stage.press("v")
+        await stage.sees("? Key sync", "NOT CHECKED")
+        await stage.press("0")
+        await stage.sees("? not checked")
+        session = stage.app.session
+        assert not session.due_checks()
+        world.clock.sleep(1)
+        plan = forms.fill(session.connection, forms.form(("hsm", "add")), {}).plan
+        session.fleet = session.fleet._replace(runs=(RunningChange(plan=plan, began=NOW, ended=world.clock.now()),))
+        stage.app.look()
+        await stage.sees("✓ no differences", "HEALTHY")

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
+from hsmctl.screens import named_screen
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
@@ -13,6 +14,7 @@ from support.screens.stage import opened, staged
 from support.world import CLUSTER, HSMS, World, aes, aws_context
 
 from hsmctl.app import forms
+from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry, TokenEntry
 
@@ -142,3 +144,48 @@ async def test_a_script_applies_a_plan_with_as_many_keys_as_it_took_with_the_for
     app.session.arming.arm()
     await draw_screen(app, "keys", (120, 40), ["D", *["ctrl+j"] * presses])
     assert (world.tokens.held["dev"] != [key]) is is_applied
+
+
+def test_the_id_from_an_alarm_opens_that_cluster():
+    assert named_screen([CLUSTER]) == ("overview", CLUSTER)
+
+
+async def test_f_fixes_no_key_while_another_is_marked():
+    async with opened(World([aes("a-loose", extractable=True), aes("b-loose", extractable=True)])) as stage:
+        await stage.press("K")
+        await stage.sees("b-loose", "extractable")
+        await stage.press("space", "f")
+        await stage.sees("f fixes only b-loose")
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+async def test_plus_adds_an_hsm_and_selects_it(tmp_path, is_new):
+    world = World()
+    if is_new:
+        world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.UNINITIALIZED, hsms=())
+    async with staged(world.hsmctl(folder=tmp_path)) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("2")
+        await stage.pilot.press("plus")
+        await stage.sees("Review plan")
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("What happens")
+        await stage.press("ctrl+j")
+        await stage.until(lambda: stage.app.current_screen.table.current_identity not in (None, *HSMS), "the new HSM")
+
+
+async def test_the_list_of_clusters_explains_the_problem_that_f_is_about():
+    world = World()
+    for name in ("b", "c"):
+        empty = replace(world.plane.held[CLUSTER], cluster_id=f"cluster-{name * 11}", hsms=(), tags={"Name": name})
+        world.plane.held[empty.cluster_id] = empty
+    async with opened(world, aws_context()) as stage:
+        screen = stage.app.current_screen
+        problems = screen.query_one("#attention")
+        screen.clusters.select(empty.cluster_id)
+        await stage.until(lambda: problems.current.cluster.name == "c", "the problem of the selected cluster")
+        screen.clusters.select(CLUSTER)
+        await stage.sees("f  Select")
+        await stage.press("f")
+        assert stage.app.screen is screen
+        assert screen.cluster.name == "b"
