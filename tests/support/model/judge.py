@@ -5,6 +5,7 @@ The message of a broken promise has its kind before the first colon.
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from enum import Flag, auto
@@ -186,7 +187,9 @@ class Judge:
                 views.append({(line.cluster_id, line.about, line.severity) for line in about_sync})
             else:
                 # Counts end the doubt about a new key, and a slow clock gets them later.
-                reported = [line for line in about_sync if "new and not yet on every HSM" not in line.says]
+                reported = [
+                    line for line in about_sync if not re.search(" (is|was) new and (probably|not yet)", line.says)
+                ]
                 views.append({(line.cluster_id, name) for line in reported for name in line.names})
         self._situations["two machines showed a problem"] += bool(views[0])
         assert views[0] == views[1], f"two machines disagree: {views[0] ^ views[1]} in {lines_by_machine}"
