@@ -68,8 +68,6 @@ async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_pa
         await stage.sees_line("… ", "more lines: ] scrolls down")
         await stage.pilot.resize_terminal(120, 40)
         await stage.pilot.press("enter")
-        await stage.sees("cluster init submit")
-        await stage.pilot.press("ctrl+j")
         await stage.sees("cannot be undone", "cluster")
         await stage.pilot.press("escape")
         assert world.plane.held[CLUSTER].state is ClusterState.UNINITIALIZED

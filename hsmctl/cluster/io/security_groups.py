@@ -118,7 +118,16 @@ class AwsClusterGroups(Service):
     def admit(self, cluster: Cluster, peers: Sequence[str], host: str = "") -> None:
         """Allow peers to reach the cluster's HSMs, in rules that name hsmctl and the host. It can be repeated."""
         ec2 = self.aws.client("ec2", cluster.region)
+        allowed_peers = {
+            entry[key]
+            for rule in self._rules(cluster)
+            if (rule.get("IpProtocol"), rule.get("FromPort"), rule.get("ToPort")) == ("tcp", min(PORTS), max(PORTS))
+            for kind, key in _KINDS
+            for entry in rule.get(kind, ())
+        }
         for peer in peers:  # one duplicate makes EC2 refuse a whole request
+            if peer in allowed_peers:
+                continue  # CloudTrail would show a failed change of the group
             rule = _rule(peer, rule_description(host))
             with translated("ec2:AuthorizeSecurityGroupIngress"):
                 try:

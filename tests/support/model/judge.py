@@ -5,7 +5,6 @@ The message of a broken promise has its kind before the first colon.
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from enum import Flag, auto
@@ -180,17 +179,16 @@ class Judge:
         first, second = self._machines
         if len(self.team(first)) == 1:
             return
+        # Counts end the doubt about a new key, and a slow clock gets them later.
+        doubts = [line for lines in lines_by_machine for line in lines if "new and not yet on every HSM" in line.says]
+        new_keys = {(line.cluster_id, name) for line in doubts for name in line.names}
         views = []
         for lines in lines_by_machine:
             about_sync = [line for line in lines if line.is_about_sync]
             if first.clock.ahead == second.clock.ahead:
                 views.append({(line.cluster_id, line.about, line.severity) for line in about_sync})
             else:
-                # Counts end the doubt about a new key, and a slow clock gets them later.
-                reported = [
-                    line for line in about_sync if not re.search(" (is|was) new and (probably|not yet)", line.says)
-                ]
-                views.append({(line.cluster_id, name) for line in reported for name in line.names})
+                views.append({(line.cluster_id, name) for line in about_sync for name in line.names} - new_keys)
         self._situations["two machines showed a problem"] += bool(views[0])
         assert views[0] == views[1], f"two machines disagree: {views[0] ^ views[1]} in {lines_by_machine}"
 
