@@ -154,6 +154,9 @@ async def test_keys_pressed_while_a_plan_is_made_reach_its_window(tmp_path: Path
         await stage.sees("Checking what the change needs")
         await stage.pilot.press(*HSMS[0][-6:], "enter")
         go.set()
+        await stage.sees("✓ matches", "Not applied")
+        assert not stage.app.session.fleet.runs
+        await stage.pilot.press("ctrl+j")
         await stage.settle()
         assert len(world.plane.held[CLUSTER].hsms) == 2
         assert len(stage.app.screen_stack) == 2
@@ -165,6 +168,9 @@ async def test_keys_of_one_burst_reach_the_window_that_the_first_ones_open(tmp_p
         await _armed_at_cluster(stage)
         for key in (":", *"remove", "enter", *HSMS[0][-6:], "enter"):
             stage.app.post_message(Key({":": "colon"}.get(key, key), key if len(key) == 1 else None))
+        await stage.sees("✓ matches", "Not applied")
+        assert not stage.app.session.fleet.runs
+        await stage.pilot.press("ctrl+j")
         await stage.until(lambda: stage.app.session.fleet.runs, "the operation")
         await stage.settle()
         assert len(world.plane.held[CLUSTER].hsms) == 2
