@@ -176,7 +176,8 @@ def output_faults(arguments, output, commands, clusters, context_variable=None):
     faults = []
     for start in starts:
         text = output[start:].partition("\n")[0]
-        command = next((command for command in written if text.startswith(_unescaped_start(command))), None)
+        candidates = [command for command in written if text.startswith(_unescaped_start(command))]
+        command = max(candidates, key=text.startswith, default=None)  # two can differ only behind a quoted word
         if command is None and "--help" not in text:
             faults.append(f"{text}: it is plain text, so it gets no context; see base/command.py")
         elif command:
