@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from dataclasses import fields, is_dataclass, replace
 from functools import cache
 from operator import is_
@@ -15,28 +16,44 @@ _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
 
 def with_runnable_commands(document: T, context: ShellContext, cluster: str | None) -> T:
     """The document or text with complete commands. A row's own `cluster_id` counts before `cluster`."""
-    return cast("T", _complete(document, context, cluster))
+    return cast("T", _Completion(context).complete(document, cluster))
 
 
-def _complete(value: Any, context: ShellContext, cluster: str | None) -> object:  # noqa: ANN401 - any part of a document
-    if isinstance(value, Advice):
-        return in_context(for_cluster(value, cluster), context)
-    if type(value) in (tuple, list):
-        elements = [_complete(element, context, cluster) for element in value]
-        if all(map(is_, elements, value)):
+class _Completion:
+    """One walk through a document. What its rows share, as thousands of paths share hops, is completed only once."""
+
+    def __init__(self, context: ShellContext) -> None:
+        self._context = context
+        self._completed: defaultdict[str | None, dict[int, object]] = defaultdict(dict)
+        """By cluster and `id` of the part; the document keeps its parts alive."""
+
+    def complete(self, value: Any, cluster: str | None) -> object:  # noqa: ANN401 - any part of a document
+        completed = self._completed[cluster]
+        if type(value) in (tuple, list):
+            elements = [completed.get(id(element)) or self.complete(element, cluster) for element in value]
+            if all(map(is_, elements, value)):
+                return value
+            return type(value)(elements)
+        if type(value) is dict:
+            return {name: self.complete(element, cluster) for name, element in value.items()}
+        if isinstance(value, Advice):
+            return in_context(for_cluster(value, cluster), self._context)
+        if not _field_names(value.__class__):
             return value
-        return type(value)(elements)
-    if type(value) is dict:
-        return {name: _complete(element, context, cluster) for name, element in value.items()}
-    cluster = getattr(value, "cluster_id", None) or cluster
-    changes = {}
-    for name in _field_names(value.__class__):
-        old = getattr(value, name)
-        if type(old) not in _PLAIN and (new := _complete(old, context, cluster)) is not old:
-            changes[name] = new
-    if changes:
-        return replace(value, **changes)
-    return value
+        row = self._complete_row(value, cluster)
+        completed[id(value)] = row
+        return row
+
+    def _complete_row(self, row: Any, cluster: str | None) -> object:  # noqa: ANN401 - any dataclass
+        cluster = getattr(row, "cluster_id", None) or cluster
+        changes = {}
+        for name in _field_names(row.__class__):
+            old = getattr(row, name)
+            if type(old) not in _PLAIN and (new := self.complete(old, cluster)) is not old:
+                changes[name] = new
+        if changes:
+            return replace(row, **changes)
+        return row
 
 
 @cache
