@@ -33,8 +33,10 @@ from hsmctl.cluster.rules.hsm_steps import (
     check_may_add,
     compare_counts_step,
     create_step,
+    ending_with,
     find_hsm,
     remove_steps,
+    unexpected_size,
     wait_backup_step,
     wait_step,
 )
@@ -98,14 +100,14 @@ class Hsms(Service):
         if has_keys(cluster):
             key_counts = self.use(SafetyChecks).last_counts(cluster)
         change = scale_change(cluster, wanted, key_counts)
+        total = sum(wanted.values())
         if not change.add and not change.remove:
             waits = tuple(
                 replace(wait_step(zone, count, "hsm"), says=f"wait until no HSM is being created in {zone}", usual=None)
                 for zone, count in wanted.items()
             )
-            return self._plan(
-                f"{cluster.cluster_id} already has {counted(sum(wanted.values()), 'HSM')}", cluster, waits
-            )
+            title = f"{cluster.cluster_id} already has {counted(total, 'HSM')}"
+            return self._plan(title, cluster, ending_with(waits, total))
         steps: tuple[Step, ...] = ()
         if change.add:
             check_may_add(cluster, change.add)
@@ -114,8 +116,8 @@ class Hsms(Service):
             steps = (*steps, compare_counts_step(cluster))
         joining = Counter(change.add)
         steps = (*steps, *self._removal_steps(cluster, change.remove, wanted, joining, waivers))
-        title = f"scale {cluster.cluster_id} from {len(existing_hsms(cluster))} to {sum(wanted.values())} HSMs"
-        return self._plan(title, cluster, steps, joining=len(change.add), leaving=change.remove)
+        title = f"scale {cluster.cluster_id} from {len(existing_hsms(cluster))} to {total} HSMs"
+        return self._plan(title, cluster, ending_with(steps, total), joining=len(change.add), leaving=change.remove)
 
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
         """By zone, the addresses from before the cluster was parked that new HSMs ask for."""
@@ -309,9 +311,10 @@ class Hsms(Service):
             lambda cluster: _progress_text(cluster, zone),
         )
         addresses = {hsm.hsm_id: hsm.address or "" for hsm in existing_hsms(cluster, zone)}
+        size = unexpected_size(step, cluster)
         if hsm_id in addresses:
-            return {f"{creation.name}_address": addresses[hsm_id]}
-        return {}
+            return {f"{creation.name}_address": addresses[hsm_id], **size}
+        return size
 
     def _check_missing(self, cluster: Cluster, name: str, since: float) -> None:
         """Stop waiting if an HSM disappeared and was not replaced in time."""
@@ -365,12 +368,12 @@ class Hsms(Service):
         if not awaited & hsms_by_id.keys():
             # CloudHSM had replaced it, so the HSM that was deleted has another id.
             awaited = {hsm_id for hsm_id, hsm in hsms_by_id.items() if hsm.state is HsmState.DELETE_IN_PROGRESS}
-        yield from self._until(
+        cluster = yield from self._until(
             lambda: self.account.cluster(results["cluster_id"]),
             lambda cluster: _are_gone(cluster, awaited),
             lambda cluster: _progress_text(cluster, zone),
         )
-        return {}
+        return unexpected_size(step, cluster)
 
     def _wait_counts(self, step: Step, results: StepResults) -> Wait[StepResults]:
         last_seen = self.clock.monotonic()

@@ -455,6 +455,19 @@ def test_an_hsm_that_cloudhsm_replaces_while_scaling_is_counted_once(
     assert {zone: len(hsms) for zone, hsms in after.hsms_by_zone().items()} == balanced_counts(four(), total)
 
 
+@pytest.mark.parametrize("total", [3, 4, 5])
+@pytest.mark.parametrize("colleague_adds", [True, False])
+def test_scaling_says_if_it_ends_with_another_size(total, colleague_adds, tmp_path):
+    outside, connection = opened(four(), tmp_path)
+    plan = connection.use(Hsms).plan_scale(four(), wanted_counts(four(), total, None), {})
+    if colleague_adds:
+        late_hsm = world.hsm("hsm-eeeeeeeeeee", ZONES[2], "127.16.3.11")
+        outside.plane.held[CLUSTER] = replace(four(), hsms=(*four().hsms, late_hsm))
+    *_, finished = connection.operations.apply(plan, playbook_of(connection, plan.noun))
+    size = finished.found.get("size", "").partition(":")[0]
+    assert size == (f"{total + 1} HSMs, not {total}" if colleague_adds else "")
+
+
 def test_scaling_to_the_current_size_only_waits(tmp_path: Path) -> None:
     _, connection = opened(four(), tmp_path)
     plan = connection.use(Hsms).plan_scale(four(), wanted_counts(four(), 4, None), {})

@@ -14,8 +14,9 @@ from datetime import timedelta
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
+from hsmctl.base.text_format import counted
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import OperationFailed
+from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import DESCRIBES
@@ -60,6 +61,34 @@ class HsmDeletion(Inputs):
     last: str | None = None
     """Set if no HSM remains."""
     address: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class FinalSize(Inputs):
+    """An input of the last step that waits for an HSM while a cluster is scaled."""
+
+    total: int | None = None
+    """How many HSMs the cluster should have by then."""
+
+
+def ending_with(steps: Sequence[Step], total: int) -> tuple[Step, ...]:
+    """The steps, of which the last wait for an HSM expects a cluster of this size."""
+    changed_steps = list(steps)
+    for index, step in reversed(list(enumerate(steps))):
+        if step.action in (ClusterAction.WAIT_HSM, ClusterAction.WAIT_GONE):
+            changed_steps[index] = replace(step, inputs={**step.inputs, **FinalSize(total=total).stored()})
+            break
+    return tuple(changed_steps)
+
+
+def unexpected_size(step: Step, cluster: Cluster) -> StepResults:
+    """The result that tells of another size than the step expects, as after a colleague's change; else nothing."""
+    total = FinalSize.of(step.inputs).total
+    size = len(existing_hsms(cluster))
+    if total in (None, size):
+        return {}
+    says = f"{counted(size, 'HSM')}, not {total}: something else changed the cluster meanwhile; scale it again"
+    return {"size": says}
 
 
 def add_steps(cluster: Cluster, zones: Sequence[str], preconditions: tuple[Precondition, ...] = ()) -> tuple[Step, ...]:

@@ -11,6 +11,7 @@ from support.sample_cluster import ZONES, aes
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.text_format import counted
 
 SMALL_CLUSTER = "--allow-outage x --allow-single-az x"
 CREATE_CLUSTER = "cluster create --subnet subnet-a --subnet subnet-b --mode fips"
@@ -41,7 +42,8 @@ def scale(scene, size=None):
     ran = run_change(scene, f"cluster scale {scene.cluster.name} --to {size} {waivers}", _mishaps(scene))
     states = scene.cloud.states(scene.cluster.cluster_id)
     staying = [state for state in states.values() if state is not HsmState.DELETE_IN_PROGRESS]
-    assert ran.code or len(staying) == size, f"scaling ends with another size: {size} is not {states}"
+    says_size = f"{counted(len(staying), 'HSM')}, not {size}" in ran.out
+    assert ran.code or len(staying) == size or says_size, f"scaling ends with another size: {size} is not {states}"
 
 
 def create_cluster(scene):
