@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
 
 import pytest
 from support.world import connected, lab_context, three_hsms
 
 from hsmctl.access.client_admission import ClientAdmissions
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.settings_entries import ClientEntry
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
@@ -98,3 +99,32 @@ def test_of_two_rules_that_another_client_shares_one_stays() -> None:
     assert plan.steps[0].inputs["peers"] == "10.0.0.0/24"
     assert plan.warnings[0] == "app1 can still connect: app2 may need the rule for 10.0.0.0/16"
     assert "hsmctl client configure app1 --cluster" in plan.warnings[-1]
+
+
+def groups_in_ec2(describe):
+    """The service on an EC2 that describes groups like this, and the list of the groups that it is asked to allow."""
+    requested = []
+
+    def authorize(**request):
+        requested.extend(pair["GroupId"] for rule in request["IpPermissions"] for pair in rule["UserIdGroupPairs"])
+
+    ec2 = SimpleNamespace(describe_security_groups=describe, authorize_security_group_ingress=authorize)
+    return AwsClusterGroups(SimpleNamespace(aws=SimpleNamespace(client=lambda *_: ec2))), requested
+
+
+@pytest.mark.parametrize(("protocol", "missing"), [("tcp", ["sg-2"]), ("udp", ["sg-1", "sg-2"])])
+def test_a_rule_that_exists_is_not_requested_again(protocol, missing):
+    rule = {"IpProtocol": protocol, "FromPort": 2223, "ToPort": 2225, "UserIdGroupPairs": [{"GroupId": "sg-1"}]}
+    groups, requested = groups_in_ec2(lambda **_: {"SecurityGroups": [{"IpPermissions": [rule]}]})
+    assert list(groups.not_admitted(CLUSTER, ["sg-1", "sg-2"])) == missing
+    groups.admit(CLUSTER, ["sg-1", "sg-2"])
+    assert requested == missing
+
+
+def test_a_rule_is_added_without_the_permission_to_read_the_group():
+    def deny(**_):
+        raise Denied("ec2:DescribeSecurityGroups")
+
+    groups, requested = groups_in_ec2(deny)
+    groups.admit(CLUSTER, ["sg-1"])
+    assert requested == ["sg-1"]

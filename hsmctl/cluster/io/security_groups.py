@@ -11,7 +11,7 @@ from typing import Any
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import translated
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import Denied, UsageError
 from hsmctl.cluster.rules.admission import InboundRule, Origin, rule_description
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
@@ -41,9 +41,18 @@ class AwsClusterGroups(Service):
             UsageError: one is no peer, or is the whole internet.
         """
         wanted = dict.fromkeys(map(_peer, peers))
-        hsm_rules = (rule for rule in self._rules(cluster) if (rule.get("FromPort"), rule.get("ToPort")) == _PORT_RANGE)
-        admitted = {entry[key] for rule in hsm_rules for kind, key in _KINDS for entry in rule.get(kind, ())}
+        admitted = self._admitted(cluster)
         return tuple(peer for peer in wanted if peer not in admitted)
+
+    def _admitted(self, cluster: Cluster) -> set[str]:
+        """The peers that have the very rule that `admit` adds."""
+        return {
+            entry[key]
+            for rule in self._rules(cluster)
+            if (rule.get("IpProtocol"), rule.get("FromPort"), rule.get("ToPort")) == ("tcp", *_PORT_RANGE)
+            for kind, key in _KINDS
+            for entry in rule.get(kind, ())
+        }
 
     def sources(self, cluster: Cluster) -> tuple[str, ...]:
         """Whom the cluster's group allows on a port of its HSMs: prefixes, other groups, and its own members."""
@@ -118,15 +127,12 @@ class AwsClusterGroups(Service):
     def admit(self, cluster: Cluster, peers: Sequence[str], host: str = "") -> None:
         """Allow peers to reach the cluster's HSMs, in rules that name hsmctl and the host. It can be repeated."""
         ec2 = self.aws.client("ec2", cluster.region)
-        allowed_peers = {
-            entry[key]
-            for rule in self._rules(cluster)
-            if (rule.get("IpProtocol"), rule.get("FromPort"), rule.get("ToPort")) == ("tcp", min(PORTS), max(PORTS))
-            for kind, key in _KINDS
-            for entry in rule.get(kind, ())
-        }
+        try:
+            admitted = self._admitted(cluster)
+        except Denied:  # the step needs only the permission to add a rule
+            admitted = set()
         for peer in peers:  # one duplicate makes EC2 refuse a whole request
-            if peer in allowed_peers:
+            if peer in admitted:
                 continue  # CloudTrail would show a failed change of the group
             rule = _rule(peer, rule_description(host))
             with translated("ec2:AuthorizeSecurityGroupIngress"):
