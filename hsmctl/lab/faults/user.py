@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.faults.fault import ActiveFaults, Family, Fault
 from hsmctl.lab.folder import LabFolder
@@ -31,10 +32,21 @@ class UserFaults:
     """The user that is affected if none is named."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Determine the change, and the user without any faults."""
+        """Determine the change, and the user without any faults.
+
+        Raises:
+            Conflict: the HSM has no such user, or it was changed since a fault that is still active.
+        """
         fault = replace(fault, user=(fault.user or self.default).lower())
         earlier = self._faults(fault)
         if earlier:
+            if not _equal(self._users(fault).get(str(fault.user)), _with_faults(earlier[0], earlier)):
+                fault_id = earlier[0].fault_id
+                raise Conflict(
+                    f"user {fault.user} on {fault.hsm}",
+                    f"it was repaired or changed while fault {fault_id} is active",
+                    "first run " + Command("lab fault clear", fault_id, cluster=None),
+                )
             before = {name: earlier[0].detail[name] for name in ("before", "place")}
         else:
             users = self._users(fault)

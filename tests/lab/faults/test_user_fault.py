@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from support.lab.emulated_cli import PASSWORD, CliLab
 
+from hsmctl.base.errors import Conflict
 from hsmctl.lab.faults.fault import ActiveFaults, new_fault
 from hsmctl.lab.faults.user import UserFaults
 from hsmctl.lab.folder import LabFolder
@@ -72,3 +73,16 @@ def test_a_registered_user_loses_the_registration(lab: CliLab, faults: UserFault
         hsm.users.store(replace(hsm.users.named("ops_cu"), quorum=True, public_key="a key"))
     faults.apply(faults.active.add(faults.prepare(new_fault("user-quorum", hsm="hsm-b"))))
     assert [hsm.users.named("ops_cu").quorum for hsm in lab.hsms.values()] == [True, False]
+
+
+def test_a_repaired_fault_must_be_cleared_before_the_next(lab, faults):
+    missing = new_fault("user-missing", hsm="hsm-b")
+    first = faults.active.add(faults.prepare(missing))
+    faults.apply(first)
+    lab.hsms[BENT].users.add("ops_cu", UserRole.CRYPTO_USER, PASSWORD)
+    with pytest.raises(Conflict, match="it was repaired"):
+        faults.prepare(missing)
+    faults.active.remove(first.fault_id)
+    faults.apply(first)
+    faults.apply(faults.active.add(faults.prepare(missing)))
+    assert lab.user("ops_cu")["cluster-coverage"] == "inconsistent"
