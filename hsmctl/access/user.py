@@ -309,7 +309,7 @@ class UserAccounts(AdminPlans):
         elif inputs.sink:
             password = self.use(Passwords).saved(inputs.sink, name, cluster_id)
         else:
-            yield f"{name} already exists on some HSMs: enter its current password, so that it is the same on all"
+            yield f"{name} already exists on some HSMs: using its current password, so that it is the same on all"
             password = self.connection.asked(Prompt(PromptKind.CURRENT_PASSWORD, name), cluster_id)
         yield from self._as_admin(step, lambda session, approval: session.create_user(name, role, password, approval))
         return {"user": name}

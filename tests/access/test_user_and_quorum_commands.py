@@ -107,7 +107,7 @@ def test_a_cut_in_the_middle_is_found_and_finished_by_the_next_run(tmp_path: Pat
     (operation,) = hsmctl(world, "operation", "list", "-o", "name", folder=tmp_path).out.split()
     resumed = hsmctl(world, "operation", "resume", operation, folder=tmp_path)
     assert resumed.code == ExitCode.OK
-    assert "enter its current password, so that it is the same" in resumed.err
+    assert "using its current password, so that it is the same" in resumed.err
     assert held(world, "alice") == list(HSMS)
 
 

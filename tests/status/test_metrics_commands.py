@@ -61,6 +61,7 @@ def test_systemd_accepts_the_units(words: tuple[str, ...], tmp_path: Path, monke
     assert ran.out.startswith("# /etc/systemd/system/hsmctl-metrics.service\n[Unit]\n")
     assert "ExecStart=/bin/true --context prod metrics" in service
     assert "NoNewPrivileges=yes" in service
+    assert ran.err.startswith("Wrote hsmctl-metrics.service")
     assert (tmp_path / "hsmctl-metrics.timer").exists() == (words != ("--serve",))
     assert hsmctl(World(), "metrics", "unit", "--out", str(tmp_path)).code == ExitCode.CONFLICT
     if analyze := shutil.which("systemd-analyze"):

@@ -12,6 +12,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.output_files import FileKind, check_outputs, write_output
+from hsmctl.cli.output import Format
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import typed, verb
@@ -146,6 +147,8 @@ def print_units(
         units += (_timer(unit_options),)
     if out is not None:
         _write(out, units)
+        if session.out.format is Format.TABLE:
+            session.out.say(f"Wrote {' and '.join(unit.name for unit in units)} to {out}")
     return session.show_local(UNIT, units)
 
 
