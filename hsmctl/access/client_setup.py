@@ -634,6 +634,8 @@ class ClientSetups(Service):
             return finding(level=FindingLevel.OK, says=f"connected to {counted(connected, 'HSM')} through the tunnel")
         says = f"connected to {connected_hsms(connected, len(cluster.active_hsms))}"
         if connected >= len(cluster.active_hsms):
+            if connected < cluster.member_count:
+                says = f"connected to {connected} of {cluster.member_count} ACTIVE or DEGRADED HSMs"
             return finding(level=FindingLevel.OK, says=says)
         level = FindingLevel.WARN if connected else FindingLevel.BAD
         return finding(level=level, says=says, fix=self._unconnected_fix(cluster, host, probe))

@@ -235,7 +235,7 @@ def _connected(precondition: Precondition, cluster: Cluster, console: CliConsole
     fix += Command("client check", console.host, cluster=SAME_CLUSTER)
     degraded_ids = [hsm.hsm_id for hsm in cluster.hsms if hsm.is_degraded_member]
     if degraded_ids and not _Checked.of(precondition.inputs).repair:
-        members += len(degraded_ids)
+        members = cluster.member_count
         states = "ACTIVE or DEGRADED"
         fix += f"; or replace {', '.join(degraded_ids)} first"
     try:

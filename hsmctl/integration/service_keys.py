@@ -194,7 +194,7 @@ class ServiceKeys:
     def _coverage(self, identities: Sequence[Identity]) -> list[Finding]:
         members = self.connection.account.cluster(self.replicas[0].cluster_id).member_count
         with self._session() as (session, connected):
-            return [coverage_finding(each, _reported(session, each), connected, members) for each in identities]
+            return [coverage_finding(key, _reported(session, key), connected, members) for key in identities]
 
     @contextmanager
     def _session(self) -> Iterator[tuple[CliSession, int]]:

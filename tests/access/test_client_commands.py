@@ -12,6 +12,7 @@ from support.host.memory_clients import MemoryConsoles
 from support.initialization import certificates
 from support.world import CLUSTER, NOW, World, lab_context
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.settings import Context
 from hsmctl.base.settings_entries import ClientEntry
@@ -83,6 +84,16 @@ def test_what_else_may_be_wrong_with_a_host() -> None:
         ("pkcs11", "availability check"): "warn",
         ("pkcs11", "mode"): "bad",
     }
+
+
+def test_a_count_that_may_include_a_degraded_hsm_is_not_called_all_active_hsms() -> None:
+    made = world()
+    cluster = made.plane.held[CLUSTER]
+    first_hsm, *other_hsms = cluster.hsms
+    made.plane.held[CLUSTER] = replace(cluster, hsms=(replace(first_hsm, state=HsmState.DEGRADED), *other_hsms))
+    made.consoles.cluster.connected.pop()
+    ran = hsmctl(made, "client", "check", "app1", "-o", "wide")
+    assert "connected to 2 of 3 ACTIVE or DEGRADED HSMs" in ran.out
 
 
 def test_the_client_is_tried() -> None:

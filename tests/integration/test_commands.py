@@ -9,8 +9,9 @@ import pytest
 from support.integration.service_world import AWS_MODULE, BARE
 from support.screens.stage import staged
 from support.token.softhsm_token import PASSWORD, USER
-from support.world import HSMS
+from support.world import CLUSTER, HSMS
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.integration.rules.host import HostFile, ServiceProcess
 
 WEB = "/etc/hsmctl/integrations/web"
@@ -197,6 +198,11 @@ def test_the_master_key_of_oracle_is_followed_from_its_creation_to_its_loss(worl
     world.host.files[AWS_MODULE] = HostFile("5.19")
     found = {what: says.partition(":")[0] for what, says in world.problems().items()}
     assert found == {"coverage": "unknown", "backup": "unknown", "library copy": "bad"}
+    cluster = world.plane.held[CLUSTER]
+    *active_hsms, last_hsm = cluster.hsms
+    world.plane.held[CLUSTER] = replace(cluster, hsms=(*active_hsms, replace(last_hsm, state=HsmState.DEGRADED)))
+    assert "connected to 2 of 3 HSMs" in world.problems()["coverage"]
+    world.plane.held[CLUSTER] = cluster
     for deletion in (f"key delete {MASTER_KEY}", "backup delete backup-q2w3e4r5t6y", f"user delete {USER}"):
         assert "can never be decrypted" in world.run(*deletion.split(), "--dry-run").out, deletion
     objects = world.real["alpha"].objects

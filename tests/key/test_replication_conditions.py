@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.world import three_hsms
 
-from hsmctl.aws.cluster import Certificates, ClusterState
+from hsmctl.aws.cluster import Certificates, ClusterState, Hsm, HsmState
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.key.rules.replication import (
@@ -153,3 +153,10 @@ def test_the_admin_must_be_able_to_log_in_with_a_password_alone(difference):
     assert check_admin("admin", replace(SOURCE, users={"admin": admin})).holds
     assert not check_admin("admin", replace(SOURCE, users={"admin": replace(admin, **difference)})).holds
     assert not check_admin("admin", SOURCE).holds
+
+
+def test_a_degraded_hsm_of_the_clone_does_not_stand_in_for_an_active_one():
+    hsms = (*three_hsms().hsms, Hsm(hsm_id="hsm-d", state=HsmState.DEGRADED, address="10.0.0.4"))
+    assert not met(check_clusters(SOURCE, with_cluster(CLONE, hsms=hsms)))
+    assert met(check_clusters(SOURCE, replace(with_cluster(CLONE, hsms=hsms), connected=4)))
+    assert met(check_clusters(with_cluster(SOURCE, hsms=hsms), CLONE))

@@ -1,11 +1,13 @@
 """Keys of a key store: their life, their backing keys in the cluster, and their use."""
 
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
 from support.sample_cluster import aes
 from support.world import CLUSTER, HSMS, NOW
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.status.rules.timeline import CloudTrailEvent
 
@@ -62,6 +64,9 @@ def test_a_missing_backing_key_is_named_only_if_the_whole_cluster_was_seen(world
     assert backing(world, 1) == ["missing"]
     cluster.connected.remove(HSMS[0])
     assert backing(world, 6) == ["unknown"]
+    *active_hsms, last_hsm = world.cluster.hsms
+    world.put(replace(world.cluster, hsms=(*active_hsms, replace(last_hsm, state=HsmState.DEGRADED))))
+    assert backing(world, 6) == ["unknown"]  # the DEGRADED HSM does not stand in for the one that is not reached
     assert "kmsuser" not in cluster.attempts
 
 

@@ -138,24 +138,32 @@ def check_clusters(source: ClusterContent, clone: ClusterContent) -> Iterator[Pr
         why=f"they have {certificates}",
         fix="between unrelated clusters, copy extractable keys without --replicate",
     )
-    yield from map(check_reached, (source, clone))
+    yield check_reached(source, is_source=True)
+    yield check_reached(clone)
 
 
-def check_reached(content: ClusterContent) -> Precondition:
-    """Whether the client host reaches every HSM: cloudhsm-cli reads and changes only those that it does."""
+def check_reached(content: ClusterContent, *, is_source: bool = False) -> Precondition:
+    """Whether the client host reaches every HSM: cloudhsm-cli reads and changes only those that it does.
+
+    A DEGRADED HSM of the source need not be reached, so that its failure does not prevent saving the keys.
+    """
     cluster = content.cluster
-    active = len(content.cluster.active_hsms)
+    active = len(cluster.active_hsms)
+    needed = active if is_source else cluster.member_count
     ready = cluster.state is ClusterState.ACTIVE
     if ready:
         why = connected_hsms(content.connected, active)
         fix: str = Command("client check", content.host, cluster=SAME_CLUSTER)
+        if needed > active:
+            why = f"{content.connected} of {needed} ACTIVE or DEGRADED HSMs"
+            fix += "; or replace the DEGRADED HSMs first"
     else:
         why = f"it is {cluster.state}"
         fix = next_command(cluster)
     return Precondition(
         what=f"{content.host} reaches every HSM of {cluster.cluster_id}",
         problem=f"{content.host} does not reach every HSM of {cluster.cluster_id}",
-        holds=ready and content.connected >= active,
+        holds=ready and content.connected >= needed,
         why=why,
         fix=fix,
     )
