@@ -27,7 +27,7 @@ from hsmctl.token.io.remote_agent import MODULES, open_remote
 
 NAME = f"python3.{sys.version_info.minor}"
 PACKAGES = Path(f"host/.local/share/hsmctl/{NAME}/lib/{NAME}/site-packages")
-PYENV = Path.home() / ".pyenv" / "versions"
+PYENV = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"), "versions")
 OWN_ENVIRONMENT = dict(os.environ)
 LOSES_AN_ANSWER = """
 import os, subprocess, threading
@@ -116,9 +116,9 @@ def test_without_the_package_keys_are_listed_and_the_error_says_how_to_install_i
 
 
 def old_python(version):
-    """A Python of pyenv, or one on the PATH."""
+    """A Python of pyenv, or one on the PATH; there, pyenv also has programs that do not run."""
     python = next(PYENV.glob(f"{version}.*/bin/python3"), None) or shutil.which(f"python{version}")
-    if not python:
+    if not python or subprocess.run([python, "-V"], capture_output=True, check=False).returncode:
         pytest.skip(f"Python {version} is not installed")
     return python
 
