@@ -175,3 +175,18 @@ def test_a_key_stays_reported_if_its_owner_leaves_with_an_hsm_that_joined_later(
     scene.cloud.start_deletion(scene.cluster.cluster_id, new_id)
     scene.run("sync check orders --via host")
     assert "kek-1" in named_by_status(scene)
+
+
+@pytest.mark.parametrize("is_dead", [True, False])
+@pytest.mark.parametrize("via", ["login", "each-hsm"])
+def test_a_key_stays_reported_if_its_owner_leaves_with_a_degraded_hsm(scene, via, is_dead):
+    degraded_id, *active_ids = scene.cluster.hsms
+    degrade(scene, degraded_id)
+    scene.cluster.set_dead(degraded_id, is_dead=is_dead)
+    scene.cluster.lose("kek-1", active_ids[:1])
+    scene.run(f"sync check orders --via {via}")
+    scene.cluster.lose("cu_pay", active_ids)
+    scene.cloud.start_deletion(scene.cluster.cluster_id, degraded_id)
+    scene.cloud.timeline.sleep(3600)
+    scene.run("sync check orders --via host")
+    assert "kek-1" in named_by_status(scene)

@@ -362,9 +362,14 @@ class ClusterEvidence:
         return tuple(key for key in self.missing_keys if not self.is_new(key))
 
     @property
+    def member_ids(self) -> tuple[str, ...]:
+        """The HSMs that hold keys and users: ACTIVE and DEGRADED ones."""
+        return (*self.active, *(hsm.hsm_id for hsm in self.hsms if hsm.is_degraded_member))
+
+    @property
     def members(self) -> int:
         """The number of HSMs that hold keys and users."""
-        return len(self.active) + sum(hsm.is_degraded_member for hsm in self.hsms)
+        return len(self.member_ids)
 
     @property
     def reaches_all(self) -> bool:

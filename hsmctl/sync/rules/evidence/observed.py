@@ -59,7 +59,7 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
         key_count = count_keys(key.object_class for key in evidence.keys if key.token)
     return Observation(
         at=now,
-        scope=Scope(subjects=frozenset(subjects), hsms=evidence.active),
+        scope=Scope(subjects=frozenset(subjects), hsms=evidence.member_ids),
         findings=tuple(findings),
         sightings=_sightings(report, problems, subjects),
         key_count=key_count,
@@ -218,6 +218,7 @@ def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) 
             if not finding.owner or finding.owner in users:
                 continue
             hsms_then = {*problem.found_in.scope.hsms}
-            hsms_changed = bool(evidence.moving) or hsms_then != {*evidence.active}
-            may_be_lost = finding.owner in reported_users or hsms_changed
+            hsms_changed = bool(evidence.moving) or hsms_then != {*evidence.member_ids}
+            saw_every_hsm = finding.subject in problem.found_in.scope.subjects  # else an unread one may have left
+            may_be_lost = finding.owner in reported_users or hsms_changed or not saw_every_hsm
             yield finding.problem_id, Sighting.ABSENT if finding.key and may_be_lost else Sighting.DELETED
