@@ -180,7 +180,7 @@ class Judge:
         if len(self.team(first)) == 1:
             return
         # Counts end the doubt about a new key, and a slow clock gets them later.
-        doubts = [line for lines in lines_by_machine for line in lines if "new and not yet on every HSM" in line.says]
+        doubts = [line for lines in lines_by_machine for line in lines if " new and " in line.says]
         new_keys = {(line.cluster_id, name) for line in doubts for name in line.names}
         views = []
         for lines in lines_by_machine:

@@ -10,6 +10,8 @@ from support.model.judge import Sight, wrong_items
 from support.model.monitors import read_status, shown_in
 from support.model.true_cluster import ITEM_NAME
 
+from hsmctl.aws.cluster import HsmState
+
 
 def check(scene):
     _look(scene, "sync check", Sight.ALL, _accused_by_check)
@@ -42,6 +44,8 @@ def list_users(scene):
 
 def check_client(scene):
     ran = scene.run(f"client check --cluster {scene.cluster.name}")
+    if HsmState.ACTIVE not in scene.cloud.states(scene.cluster.cluster_id).values():
+        return  # the model's host fails only in cloudhsm-cli, which has nothing to connect to
     assert ran.code or not scene.cluster.obstacles, f"a check passes over a fault: {ran.out}"
 
 
