@@ -15,6 +15,7 @@ from hsmctl.screens.widgets.header import KeyLine
 from rich.cells import cell_len
 from textual.content import Content
 from textual.events import Click
+from textual.geometry import clamp
 from textual.widget import Widget
 
 from hsmctl.base.marks import Mark
@@ -23,7 +24,7 @@ _ALL_FIT = 100
 _FOLDED = (BACKUPS.name, TIMELINE.name)
 """The tabs that move to More on a narrower screen."""
 _MARGIN = 2
-"""Cells before each tab."""
+"""Cells before the first tab, and after the last that still take a click."""
 
 
 class _PlacedTab(NamedTuple):
@@ -68,9 +69,9 @@ class ViewTabs(Widget):
         return content([names, line])
 
     def on_click(self, event: Click) -> None:
-        """Open the screen of the clicked tab."""
-        clicked = next((tab for tab in self._placed() if event.x < tab.end + _MARGIN), None)
-        if clicked:
+        """Open the screen of the tab that is nearest to the click."""
+        clicked = min(self._placed(), key=lambda tab: max(tab.start - event.x, event.x - tab.end + 1), default=None)
+        if clicked and event.x < clicked.end + _MARGIN:
             self.post_message(KeyLine.Chosen(clicked.command))
 
     @property
@@ -82,11 +83,14 @@ class ViewTabs(Widget):
         return [tab for tab in self._keys if not (self._narrow and tab.name in _FOLDED)]
 
     def _placed(self) -> Iterator[_PlacedTab]:
-        gap = 3 if self._narrow else 4
+        labels = {tab: self._label(tab) for tab in self._shown}
+        widths = {tab: sum(cell_len(text) for text, _ in label) for tab, label in labels.items()}
+        spare_cells = self.size.width - _MARGIN - sum(widths.values())
+        usual_gap = 3 if self._narrow else 4
+        gap = clamp(spare_cells // max(1, len(labels) - 1), 1, usual_gap)
         start = _MARGIN
-        for tab in self._shown:
-            label = self._label(tab)
-            end = start + sum(cell_len(text) for text, _ in label)
+        for tab, label in labels.items():
+            end = start + widths[tab]
             yield _PlacedTab(tab, label, start, end)
             start = end + gap
 

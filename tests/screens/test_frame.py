@@ -5,10 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from hsmctl.screens.widgets.tabs import ViewTabs
 from hsmctl.screens.widgets.theme import THEMES, mixed_colours
 from support.screens.stage import opened
 from support.world import CLUSTER, World, aws_context, three_hsms
 from textual.color import Color
+
+from hsmctl.base.marks import Mark
 
 
 async def test_digits_and_habitual_names_open_the_screens():
@@ -33,6 +36,18 @@ async def test_tabs_that_do_not_fit_move_to_more():
         await stage.press("escape")
         await stage.pilot.resize_terminal(120, 40)
         await stage.sees_line("7 Backups", "8 Events", "9 More")
+
+
+@pytest.mark.parametrize("width", [80, 100])
+async def test_the_last_tab_stays_whole_when_all_are_marked(width):
+    async with opened(size=(width, 30)) as stage:
+        await stage.press("1")
+        await stage.sees_line("6 Users", "9 More")
+        tabs = stage.app.current_screen.query_one(ViewTabs)
+        tabs.mark(dict.fromkeys(("cluster", "key", "sync", "net", "user", "backups"), Mark.ATTENTION))
+        names = tabs.render().plain.splitlines()[0]
+        assert "9 More" in names
+        assert len(names) <= width
 
 
 async def test_the_header_leaves_out_other_parts_before_it_shortens_a_name():
