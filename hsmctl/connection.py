@@ -20,8 +20,8 @@ from hsmctl.base.loopback import check_endpoint
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind, Settings, check_may_write
-from hsmctl.base.settings_clients import has_client_host
-from hsmctl.base.settings_clusters import (
+from hsmctl.base.settings.clients import has_client_host
+from hsmctl.base.settings.clusters import (
     ID_PREFIX,
     PLACEHOLDER,
     depends_on_name,
@@ -29,9 +29,9 @@ from hsmctl.base.settings_clusters import (
     for_cluster,
     is_template,
 )
-from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER, toml_hint
-from hsmctl.base.settings_loader import config_path, load_lab_context
-from hsmctl.base.settings_tokens import has_only_tokens
+from hsmctl.base.settings.hints import SET_TOKEN_CLUSTER, toml_hint
+from hsmctl.base.settings.loader import config_path, load_lab_context
+from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.stopped_lab import check_lab_runs
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from hsmctl.aws.control_plane import ControlPlane
     from hsmctl.aws.session import Aws
     from hsmctl.base.clock import Clock
-    from hsmctl.base.settings_entries import TokenEntry
+    from hsmctl.base.settings.entries import TokenEntry
     from hsmctl.change.operations import Operations
     from hsmctl.change.rules.plan import Plan, Precondition, Step
     from hsmctl.change.storage import Holds, Journal, Locks

@@ -22,7 +22,7 @@ from textual.events import DescendantFocus
 from textual.screen import Screen
 from textual.widgets import Input, Static
 
-from hsmctl.base.settings_loader import config_path
+from hsmctl.base.settings.loader import config_path
 
 if TYPE_CHECKING:
     from hsmctl.cli.session import Session

@@ -11,8 +11,8 @@ from support.command_run import hsmctl
 from support.world import World, customer_ca
 
 from hsmctl.access.io.client_certificate import ClientCertificates
-from hsmctl.base.settings_default import set_default_context
-from hsmctl.base.settings_loader import read
+from hsmctl.base.settings.default import set_default_context
+from hsmctl.base.settings.loader import read
 from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.lab_client.commands.scenario import scenario_text

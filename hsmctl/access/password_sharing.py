@@ -9,8 +9,8 @@ from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_clusters import for_cluster
-from hsmctl.base.settings_loader import config_path, read
+from hsmctl.base.settings.clusters import for_cluster
+from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.cluster_table import own_table

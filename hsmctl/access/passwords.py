@@ -18,7 +18,7 @@ from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.private_files import private_folder
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, aws_source
-from hsmctl.base.settings_clusters import PLACEHOLDER, cluster_folder_roots, placeholder_value
+from hsmctl.base.settings.clusters import PLACEHOLDER, cluster_folder_roots, placeholder_value
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Effect
 from hsmctl.change.rules.step_secret import StepSecret

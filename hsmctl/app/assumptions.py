@@ -21,8 +21,8 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.progress import PROGRESS
-from hsmctl.base.setting_repairs import stored_login_hint
-from hsmctl.base.settings_hints import ADD_CLIENT, toml_hint
+from hsmctl.base.settings.hints import ADD_CLIENT, toml_hint
+from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import counted, lasting
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.key_stores import AwsKeyStores

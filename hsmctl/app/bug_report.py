@@ -41,7 +41,7 @@ def machine_error(error: Exception) -> HsmctlError | None:
 
 def bug_report(bug: Exception, environ: Mapping[str, str], say: Callable[[str], None]) -> HsmctlError:
     """The bug as an error that names the file of its traceback; if it cannot be written, the traceback is printed."""
-    from hsmctl.base.settings_loader import folders
+    from hsmctl.base.settings.loader import folders
 
     text = redacted("".join(traceback.format_exception(bug)))
     why = redacted(f"{type(bug).__name__}: {bug}")

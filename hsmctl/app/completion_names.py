@@ -21,7 +21,7 @@ from click.shell_completion import CompletionItem
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.base.private_files import write_private
-from hsmctl.base.settings_loader import LAB, config_path, folders, read
+from hsmctl.base.settings.loader import LAB, config_path, folders, read
 from hsmctl.base.text_format import brief, printable
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.cli.session import Session

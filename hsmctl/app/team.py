@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.base.text_format import counted, instant
 from hsmctl.connection import Service
 from hsmctl.state.io.journal_file import DAMAGE_ACCEPTED

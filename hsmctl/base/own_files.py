@@ -20,7 +20,7 @@ _STATE = (
 
 def own_file(path: Path, environ: Mapping[str, str]) -> str:
     """A sentence that says what hsmctl needs the file for; empty if it does not."""
-    from hsmctl.base.settings_loader import config_path, folders
+    from hsmctl.base.settings.loader import config_path, folders
 
     settings = folders(environ)
     real = _real(path)
@@ -42,7 +42,7 @@ def _real(path: Path) -> Path:
 def _named_files(configuration: Path) -> Iterator[Path]:
     """The files that any context names; none if the configuration cannot be read."""
     from hsmctl.base.documents import toml_document
-    from hsmctl.base.settings_loader import config_text
+    from hsmctl.base.settings.loader import config_text
 
     with suppress(HsmctlError):
         for text in _texts(toml_document(config_text(configuration), str(configuration))):

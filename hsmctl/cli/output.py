@@ -24,7 +24,7 @@ from hsmctl.base.command import ShellContext
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import encoded, indented
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings_hints import hint_lines
+from hsmctl.base.settings.hints import hint_lines
 from hsmctl.base.text_format import clipped, printable
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.suggestions import with_runnable_commands

@@ -13,8 +13,8 @@ from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
-from hsmctl.base.settings_hints import toml_hint
-from hsmctl.base.settings_loader import LAB, chosen, folders, load
+from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.loader import LAB, chosen, folders, load
 from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.secret_prompt import AT_TERMINAL, ask, ask_mfa_code

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Sequence
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_clusters import ID_PREFIX
-from hsmctl.base.settings_hints import toml_key
+from hsmctl.base.settings.clusters import ID_PREFIX
+from hsmctl.base.settings.hints import toml_key
 from hsmctl.base.text_format import some
 
 

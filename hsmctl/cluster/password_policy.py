@@ -8,7 +8,7 @@ from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, Statement
 from hsmctl.base.secret import PENDING_SUFFIX, REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.base.secret_names import without_version
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_clusters import every_variant, filled
+from hsmctl.base.settings.clusters import every_variant, filled
 from hsmctl.host.rules.user import KMS_USER
 
 _SETTERS = (PolicyRole.PROVISIONER, PolicyRole.KMS, PolicyRole.BREAK_GLASS)

@@ -17,9 +17,9 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.base.settings_hints import toml_hint
-from hsmctl.base.settings_tokens import is_cloudhsm_library, names_aws
+from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca

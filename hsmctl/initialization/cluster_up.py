@@ -18,7 +18,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER, toml_hint
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER, toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step

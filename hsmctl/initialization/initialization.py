@@ -12,7 +12,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.polling import Wait, until
-from hsmctl.base.settings_hints import SET_HARDWARE_ROOTS
+from hsmctl.base.settings.hints import SET_HARDWARE_ROOTS
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step

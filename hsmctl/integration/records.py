@@ -9,7 +9,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
-from hsmctl.base.settings_hints import ADD_CLIENT
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.connection import Service
 from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
 from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, parse_record

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait
-from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
+from hsmctl.base.settings.hints import ADD_CLIENT, SET_TOKEN_CLUSTER
 from hsmctl.change.operations import Reader, Runner, check_preconditions
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step

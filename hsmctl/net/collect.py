@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_clients import client_hint
+from hsmctl.base.settings.clients import client_hint
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import CollectedAnswers, MissingData, SharedAnswers

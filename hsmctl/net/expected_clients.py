@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.serving import hsm_addresses

@@ -17,7 +17,7 @@ from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER, toml_hint
+from hsmctl.base.settings.hints import SET_TOKEN_CLUSTER, toml_hint
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups

@@ -12,7 +12,7 @@ from hsmctl.aws.metrics import Sample
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Ok, Outcome
-from hsmctl.base.setting_repairs import stored_login_hint
+from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, Quota
 from hsmctl.cluster.rules.safety_checks import existing_hsms

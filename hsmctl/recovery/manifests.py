@@ -10,7 +10,7 @@ from pathlib import Path
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.connection import Connection, Service
 from hsmctl.host.approval import SigningKey
 from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest

@@ -23,7 +23,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import HsmctlError, PinRefused, SourceBlocked, Unreachable
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_loader import config_path
+from hsmctl.base.settings.loader import config_path
 from hsmctl.state.bucket_access import BucketAccess, BucketFailed
 from hsmctl.state.io.s3_bucket import BucketObject
 from hsmctl.state.io.state_copy import StateCopy

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.fanout import within
-from hsmctl.base.settings_hints import ADD_CLIENT, ADD_CRYPTO_USER
+from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.connection import Connection, Service, is_stored
 from hsmctl.state.recall import recall
 from hsmctl.status.rules.key_check import needs_key_check

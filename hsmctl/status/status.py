@@ -18,7 +18,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import each, within
 from hsmctl.base.pem import read_certificates
-from hsmctl.base.settings_clients import has_client_host
+from hsmctl.base.settings.clients import has_client_host
 from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_clients import has_client_host
-from hsmctl.base.settings_tokens import has_only_tokens, is_cluster_token, names_aws
+from hsmctl.base.settings.clients import has_client_host
+from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token, names_aws
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.token.replicas import cluster_tokens, no_entry, no_token_error
 

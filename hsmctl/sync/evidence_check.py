@@ -16,7 +16,7 @@ from hsmctl.aws.cluster import Backup, Cluster, HsmState
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
-from hsmctl.base.settings_clients import has_client_host
+from hsmctl.base.settings.clients import has_client_host
 from hsmctl.change.rules.operation import operations
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.replaced_passwords import ReplacedPasswords

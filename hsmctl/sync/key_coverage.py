@@ -16,7 +16,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
-from hsmctl.base.settings_hints import ADD_CLIENT, SET_TOKEN_CLUSTER
+from hsmctl.base.settings.hints import ADD_CLIENT, SET_TOKEN_CLUSTER
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey

@@ -16,7 +16,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fanout import each, within
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service

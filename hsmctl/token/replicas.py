@@ -11,10 +11,10 @@ from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command, joined
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_clients import client_hint, has_client_host
-from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_TOKEN_CLUSTER, toml_hint
-from hsmctl.base.settings_tokens import is_cloudhsm_library, names_aws
+from hsmctl.base.settings.clients import client_hint, has_client_host
+from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER, SET_TOKEN_CLUSTER, toml_hint
+from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.token.rules.replica import Replica
 
 LAB_PORT = 2223

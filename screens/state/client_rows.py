@@ -18,7 +18,7 @@ from hsmctl.base.fanout import within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import TUNNEL, ClientFinding, ClientState

@@ -16,10 +16,10 @@ from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_additions import add_context, add_settings
-from hsmctl.base.settings_clusters import every_variant
-from hsmctl.base.settings_default import check_context_name
-from hsmctl.base.settings_loader import context_from, read
+from hsmctl.base.settings.additions import add_context, add_settings
+from hsmctl.base.settings.clusters import every_variant
+from hsmctl.base.settings.default import check_context_name
+from hsmctl.base.settings.loader import context_from, read
 from hsmctl.host.rules.user import check_name
 
 _PLACES = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, SourceKind.FILE)

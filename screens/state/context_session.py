@@ -25,7 +25,7 @@ from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings_tokens import has_only_tokens
+from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 
     from hsmctl.aws.cluster import Backup, Cluster
-    from hsmctl.base.settings_entries import TokenEntry
+    from hsmctl.base.settings.entries import TokenEntry
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.event import Event
     from hsmctl.change.rules.operation import Operation

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import Prompt, Secret
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_loader import LAB, config_path, folders, load, read
+from hsmctl.base.settings.loader import LAB, config_path, folders, load, read
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:

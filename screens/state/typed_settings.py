@@ -10,9 +10,9 @@ from typing import Any
 from hsmctl.app.form_fields import FieldValues, FormAnswer, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, Settings
-from hsmctl.base.settings_additions import add_client, add_cluster_table
-from hsmctl.base.settings_entries import ClusterEntry
-from hsmctl.base.settings_loader import context_from, read
+from hsmctl.base.settings.additions import add_client, add_cluster_table
+from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.base.settings.loader import context_from, read
 from hsmctl.connection import Connection
 
 ADDRESS = "ssh"

@@ -28,7 +28,7 @@ from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnsw
 from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.base.settings_loader import config_path
+from hsmctl.base.settings.loader import config_path
 
 if TYPE_CHECKING:
     from hsmctl.screens.views.base_screen import BaseScreen

@@ -10,7 +10,7 @@ from hsmctl.screens.widgets.form_window import FormWindow
 from textual.message import Message
 
 from hsmctl.app.form_fields import FieldValues, FormAnswer
-from hsmctl.base.settings_loader import config_path
+from hsmctl.base.settings.loader import config_path
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:

@@ -28,8 +28,8 @@ from hsmctl.base.aws_profiles import AwsProfile, described_profiles
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags
-from hsmctl.base.settings_default import save_first_context
-from hsmctl.base.settings_loader import LAB, config_path, load
+from hsmctl.base.settings.default import save_first_context
+from hsmctl.base.settings.loader import LAB, config_path, load
 from hsmctl.base.text_format import counted, printable, some
 
 if TYPE_CHECKING:

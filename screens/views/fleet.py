@@ -39,7 +39,7 @@ from textual.app import ComposeResult
 from textual.events import DescendantFocus, ScreenResume
 from textual.geometry import Size
 
-from hsmctl.base.settings_tokens import is_cluster_token
+from hsmctl.base.settings.tokens import is_cluster_token
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.last_known import LastKnown

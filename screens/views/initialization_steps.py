@@ -15,8 +15,8 @@ from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_clusters import every_variant
-from hsmctl.base.settings_hints import ADD_CLIENT, ADD_CRYPTO_USER
+from hsmctl.base.settings.clusters import every_variant
+from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, lasting
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect

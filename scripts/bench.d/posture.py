@@ -17,7 +17,7 @@ HSMCTL = str(ROOT / ".venv" / "bin" / "hsmctl")
 
 from hsmctl.base.secret import Secret  # noqa: E402
 from hsmctl.base.settings import Flags  # noqa: E402
-from hsmctl.base.settings_loader import load  # noqa: E402
+from hsmctl.base.settings.loader import load  # noqa: E402
 from hsmctl.connection import Connection  # noqa: E402
 from hsmctl.posture.posture import PostureChecks, PostureOptions  # noqa: E402
 

@@ -10,7 +10,7 @@ from support.world import connected, lab_context, three_hsms
 
 from hsmctl.access.client_admission import ClientAdmissions
 from hsmctl.base.errors import Conflict, Denied
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.admission import InboundRule, Origin, rule_description

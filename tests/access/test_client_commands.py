@@ -15,7 +15,7 @@ from support.world import CLUSTER, NOW, World, lab_context
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 
 CA = certificates.root("customer", NOW).pem
 SOON = certificates.root("customer", NOW, days=(-1, 30)).pem

@@ -10,7 +10,7 @@ from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, HSMS, World, lab_context, three_hsms
 
 from hsmctl.base.errors import Conflict, Unreachable
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.host.rules.client_check import UNCONFIGURED
 
 OLD = tuple(hsm.address for hsm in three_hsms().hsms)

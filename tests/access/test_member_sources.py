@@ -8,7 +8,7 @@ from support.command_run import hsmctl
 from support.world import World, connected, lab_context, three_hsms
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 

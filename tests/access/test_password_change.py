@@ -23,7 +23,7 @@ from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.cluster.password_policy import password_statements
 from hsmctl.host.approval import AdminAccess

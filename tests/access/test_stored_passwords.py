@@ -30,8 +30,8 @@ from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret, SecretCache, Source, SourceKind, aws_source, parse_source, read_secret
 from hsmctl.base.secret_names import name_problem
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_check import problems
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.cluster.password_policy import password_statements
 from hsmctl.token.io.pin_breaker import FileBreaker
 from hsmctl.token.login import Login

@@ -14,8 +14,8 @@ from hsmctl.base.own_files import own_file
 from hsmctl.base.polling import until
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context, ContextKind, Flags
-from hsmctl.base.settings_check import problems
-from hsmctl.base.settings_loader import load
+from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.loader import load
 
 LOCAL = "http://127.0.0.1:1"
 REMOTE = "https://cloudhsm.invalid"

@@ -1,7 +1,7 @@
 """Tests that a hint does not advise a setting that the context has."""
 
 from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa
-from hsmctl.base.setting_repairs import customer_ca_hint, stored_login_hint
+from hsmctl.base.settings.repairs import customer_ca_hint, stored_login_hint
 
 
 def test_customer_ca_is_advised_only_if_none_is_named():

@@ -10,12 +10,12 @@ from threading import Thread
 
 import pytest
 
-from hsmctl.base import settings_values
 from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind, Flags, check_may_write
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
-from hsmctl.base.settings_loader import folders, load, load_lab_context, read
+from hsmctl.base.settings import values as settings_values
+from hsmctl.base.settings.entries import ClientEntry, TokenEntry
+from hsmctl.base.settings.loader import folders, load, load_lab_context, read
 
 CONFIG = """
 default_context = "prod"

@@ -12,9 +12,9 @@ from hsmctl.access.passwords import Passwords
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.base.settings_check import problems
-from hsmctl.base.settings_clusters import for_cluster
-from hsmctl.base.settings_loader import folders, read
+from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.clusters import for_cluster
+from hsmctl.base.settings.loader import folders, read
 from hsmctl.cluster.password_policy import password_statements
 from hsmctl.token.rules.replica import Replica
 

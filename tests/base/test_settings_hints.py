@@ -9,9 +9,9 @@ import pytest
 
 from hsmctl.app.commands.config import ClientSettings, ClusterSettings, ContextDetails, TokenSettings
 from hsmctl.base.errors import UsageError
-from hsmctl.base.settings_hints import ENTRIES, EXAMPLES, hint_lines, toml_hint
-from hsmctl.base.settings_loader import read
-from hsmctl.base.settings_values import _CLIENT_KEYS, _CLUSTER_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS, _WAIVER_KEYS
+from hsmctl.base.settings.hints import ENTRIES, EXAMPLES, hint_lines, toml_hint
+from hsmctl.base.settings.loader import read
+from hsmctl.base.settings.values import _CLIENT_KEYS, _CLUSTER_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS, _WAIVER_KEYS
 
 KEYS = {
     "context": _KEYS,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hsmctl.base.settings_lines import key_lines, line_of
+from hsmctl.base.settings.lines import key_lines, line_of
 
 TEXT = """default_context = "prod"
 [context.prod] # comment

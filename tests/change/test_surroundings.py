@@ -10,7 +10,7 @@ from support import world
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.change.rules.operation import Operation, new_operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import Uses, absolute

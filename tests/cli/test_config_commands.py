@@ -13,8 +13,8 @@ from hsmctl.app.commands import config
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_check import problems
-from hsmctl.base.settings_loader import read
+from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.loader import read
 
 
 def test_path_is_printed_without_a_file(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from support.world import ACCOUNT, CLUSTER, HSMS, World, aws_context
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.manual_pages import MANUAL
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.io.cli_answers import UnknownFormat
 
 

@@ -9,7 +9,7 @@ from support.command_run import hsmctl
 from support.world import REGION, World
 
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 
 FLAGS = Context(profile="prod", region=REGION)
 SAVED = replace(FLAGS, name="prod", read_only=True)

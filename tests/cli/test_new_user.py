@@ -13,8 +13,8 @@ from support.world import ACCOUNT, CLUSTER, REGION, FakePlane, World, aws_contex
 
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.settings_entries import ClusterEntry
-from hsmctl.base.settings_loader import read
+from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.base.settings.loader import read
 from hsmctl.cluster.rules.client_ownership import Ownership
 from hsmctl.initialization.io.ca_choice import NamedAuthorities, passphrases
 

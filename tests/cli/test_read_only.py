@@ -11,7 +11,7 @@ from support.world import CLUSTER, HSMS, World, aws_context
 
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 
 BACKUP = "backup-q2w3e4r5t6y"
 CHANGES = f"""

@@ -8,7 +8,7 @@ from support.key.key_token import TokenWorld
 from support.world import CLUSTER, World, aws_context
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 
 OTHER = "cluster-b3c4d5e6f7g"
 

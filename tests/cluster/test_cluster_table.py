@@ -8,7 +8,7 @@ import pytest
 from support.world import lab_context
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.base.settings_entries import ClusterEntry
+from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.cluster.cluster_table import own_table
 
 ORDERS = Cluster(cluster_id="cluster-a", state=ClusterState.ACTIVE, region="eu-central-1", tags={"Name": "orders"})

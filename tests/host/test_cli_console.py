@@ -18,7 +18,7 @@ from support.world import FakePlane, World, three_hsms
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.approval import SigningKey
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
 from hsmctl.host.io.client_hosts import HostConnections

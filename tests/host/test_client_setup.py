@@ -13,7 +13,7 @@ from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.client_setup import HostClients
 from hsmctl.host.rules.client_check import ExpectedClient, check_client, judge_release

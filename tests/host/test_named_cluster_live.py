@@ -14,7 +14,7 @@ from support.forked_runs import ANY, Ended, data, hsmctl, shell
 from support.lab.original_and_copy import HOSTS, OriginalAndCopy, original_and_copy, restore
 
 from hsmctl.base.settings import Flags
-from hsmctl.base.settings_loader import load
+from hsmctl.base.settings.loader import load
 from hsmctl.connection import Connection
 
 STARTS = Path("starts")

@@ -16,7 +16,7 @@ from support.world import CLUSTER, NOW, ZONES, FakeClock, World, aws_context, cu
 from hsmctl.aws.cluster import Certificates, HsmState
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.library_check import LibraryCheck
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster

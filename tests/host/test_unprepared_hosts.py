@@ -13,7 +13,7 @@ import pytest
 from support.host.sshd import Sshd, prepared, public, running
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
-from hsmctl.base.settings_hints import hint_lines
+from hsmctl.base.settings.hints import hint_lines
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.exec_host import ExecHost

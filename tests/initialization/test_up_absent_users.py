@@ -9,7 +9,7 @@ from pathlib import Path
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 
 WITH_BILLING = replace(
     CONTEXT,

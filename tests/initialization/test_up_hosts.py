@@ -18,7 +18,7 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.io.cluster_ca import CustomerCas

@@ -21,7 +21,7 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.initialization import certificate_warnings

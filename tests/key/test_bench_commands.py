@@ -12,7 +12,7 @@ from support.world import World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.token.rules.benchmarks import percentile, together
 from hsmctl.token.rules.mechanism import Speed
 

@@ -10,7 +10,7 @@ from support.world import CLUSTER, World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.key.rules.copy_rules import check_cloudhsm_takes, copy_template
 from hsmctl.token.rules.cloudhsm import CloudHsm, is_cloudhsm
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass

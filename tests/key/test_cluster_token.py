@@ -10,7 +10,7 @@ from support.world import CLUSTER, World, aes, aws_context
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.token.replicas import NoLibrary
 

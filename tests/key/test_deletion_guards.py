@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import BackupState
 from hsmctl.base.errors import Conflict, ExitCode, Unreachable
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.storage import Hold
 from hsmctl.key.change import ChangeScope, KeyChange
 from hsmctl.key.rotation import replacement_spec

@@ -11,7 +11,7 @@ from support.command_run import hsmctl
 from support.world import HSMS, World, aes, aws_context
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 
 HKDF = ("key", "derive", "db-kek-000", "--hkdf", "sha256", "--info", "tenant 42")
 _TOKENS = tuple(TokenEntry(name=name, module="/lib/hkdf.so", cluster="vault") for name in HSMS)

@@ -10,7 +10,7 @@ from support.world import HSMS, World, aes, lab_context
 
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.key.commands.token_options import token_name
 
 TOKENS = (

@@ -15,7 +15,7 @@ from hsmctl.aws.key_store import KEY_STORE_ERRORS
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.host.approval import AdminAccess
 from hsmctl.kms.rules.store import KmsPassword
 from hsmctl.kms.stores import KeyStores

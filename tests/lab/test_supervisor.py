@@ -17,7 +17,7 @@ from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Flags
-from hsmctl.base.settings_loader import load
+from hsmctl.base.settings.loader import load
 from hsmctl.connection import Connection
 from hsmctl.lab.configuration import Options
 from hsmctl.lab.hsm import softhsm

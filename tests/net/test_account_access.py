@@ -18,10 +18,10 @@ from hsmctl.aws.session import Aws
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_check import problems
-from hsmctl.base.settings_entries import AccountEntry
-from hsmctl.base.settings_hints import access_hint, hint_lines
-from hsmctl.base.settings_loader import read
+from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.entries import AccountEntry
+from hsmctl.base.settings.hints import access_hint, hint_lines
+from hsmctl.base.settings.loader import read
 from hsmctl.net.io.account_sessions import AccountSessions
 from hsmctl.net.io.aws_operations import OPERATIONS
 

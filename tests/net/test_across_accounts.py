@@ -15,7 +15,7 @@ from support.net.organization import EVERYWHERE, NETWORK, SPOKE, Organization
 from support.world import connected
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.settings_entries import AccountEntry
+from hsmctl.base.settings.entries import AccountEntry
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.io.aws_network import AwsNetwork

@@ -14,7 +14,7 @@ from support.schema_check import validate
 from support.world import World
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
 
 

@@ -18,7 +18,7 @@ from support.world import FakePlane, World, lab_context
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.finding import FindingCode, NetVerdict
 

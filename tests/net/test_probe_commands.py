@@ -21,7 +21,7 @@ from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError, Unreachable
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbeMethod, ProbeResult, ProbeTarget
 

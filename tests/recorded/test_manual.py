@@ -19,7 +19,7 @@ from hsmctl.app.commands.help import _CHAPTERS
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.manual_pages import SECTIONS, anchor, manual_text
-from hsmctl.base.settings_values import _CLIENT_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS
+from hsmctl.base.settings.values import _CLIENT_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS
 from hsmctl.cli.verb import Shared
 from hsmctl.net.rules.finding import FindingCode
 

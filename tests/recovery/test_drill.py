@@ -12,7 +12,7 @@ from support.world import CLUSTER, HSMS, NOW, REGION, ZONES, lab_context
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.creation_checks import Quota
 

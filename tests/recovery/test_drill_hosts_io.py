@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from support.world import CLUSTER, World, three_hsms
 
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.connection import Connection
 from hsmctl.host.io.host_files import parse_configuration
 from hsmctl.lab.client.software import configure, install

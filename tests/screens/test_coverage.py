@@ -14,7 +14,7 @@ from support.world import HSMS, World, lab_context
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
 
 PROD = Context(

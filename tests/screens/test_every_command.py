@@ -23,7 +23,7 @@ from support.screens.stage import Stage, staged
 from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, World, lab_context
 
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 
 Seen = str | Callable[[Stage], bool]
 """What is on the screen after the command, or another effect."""

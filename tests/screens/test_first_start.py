@@ -16,8 +16,8 @@ from hsmctl.app.plans import playbook_of, with_key_check, with_warnings
 from hsmctl.base.aws_profiles import described_profiles
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, Flags
-from hsmctl.base.settings_default import save_first_context
-from hsmctl.base.settings_loader import load
+from hsmctl.base.settings.default import save_first_context
+from hsmctl.base.settings.loader import load
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
 

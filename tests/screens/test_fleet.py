@@ -11,7 +11,7 @@ from support.world import CLUSTER, HSMS, FakePlane, World, lab_context, three_hs
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 
 AWS = Context(
     name="prod",

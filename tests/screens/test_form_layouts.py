@@ -22,7 +22,7 @@ from hsmctl.app.root import MODULES
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.cli.verb import Noun, Verb
 from hsmctl.cluster.io.subnets import _subnet
 from hsmctl.host.rules.user import HsmUser

@@ -16,7 +16,7 @@ from hsmctl.app import forms
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence

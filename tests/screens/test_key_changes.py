@@ -13,7 +13,7 @@ from support.world import CLUSTER, HSMS, NOW, World, aes
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.rules.plan import Plan, Step
 
 

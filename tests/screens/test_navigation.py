@@ -28,7 +28,7 @@ from hsmctl.app.forms import form
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.lab_client.values import LabFault
 
 

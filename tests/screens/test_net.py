@@ -11,7 +11,7 @@ from support.net.network_world import SnapshotNetwork, cluster_of
 from support.screens.stage import NEVER, staged
 from support.world import World, lab_context
 
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.connection import Connection
 from hsmctl.net.explain import load
 from hsmctl.net.rules.endpoint import Client

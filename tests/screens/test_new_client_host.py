@@ -13,7 +13,7 @@ from support.world import World, lab_context
 from hsmctl.access.passwords import Passwords
 from hsmctl.app.form_fields import FormAnswer
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 
 TYPED = {"host": ("app2",), "ssh": ("ec2-user@10.0.0.8",), "source": ("10.0.0.8",), "sudo": ("yes",)}
 

@@ -16,7 +16,7 @@ from support.world import World
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.errors import Conflict, TimedOut, UsageError
 from hsmctl.base.settings import Context, Settings
-from hsmctl.base.settings_loader import read
+from hsmctl.base.settings.loader import read
 from hsmctl.connection import Connection
 
 REGION = "eu-central-1"

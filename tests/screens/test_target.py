@@ -16,7 +16,7 @@ from support.world import CLUSTER, HSMS, World, aes, aws_context
 from hsmctl.app import forms
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 
 WITH_HOST = replace(aws_context(), clients=(ClientEntry(name="app10", host="app10"),))
 

@@ -19,8 +19,8 @@ from hsmctl.app import forms
 from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, Settings
-from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.base.settings_tokens import has_only_tokens
+from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey

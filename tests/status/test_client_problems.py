@@ -13,7 +13,7 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.settings_entries import ClusterEntry
+from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.net.rules.past_probe import probes_to_store
 from hsmctl.status.rules.client_findings import has_reached_all

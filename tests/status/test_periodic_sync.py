@@ -14,7 +14,7 @@ from support.world import ACCOUNT, CLUSTER, HSMS, NOW, World
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
 

@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Certificates, Hsm, HsmState
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.reported import ReportedKey
 

@@ -11,7 +11,7 @@ from support.world import HSMS, World, aes
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.state.io.lock_files import FileLocks
 from hsmctl.sync.canary import LABEL
 

@@ -13,7 +13,7 @@ from support.world import CLUSTER, HSMS, World, aws_context, lab_context
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry, TokenEntry
+from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 
 CLIENTS = (ClientEntry(name="app1", host="app1.internal"),)
 TYPED = Source(SourceKind.PROMPT)

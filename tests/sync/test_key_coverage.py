@@ -14,7 +14,7 @@ from support.world import CLUSTER, HSMS, World, aes, aws_context
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode, Partial
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.replication_check import ReplicationCheck, replication_check
 from hsmctl.sync.canary import LABEL

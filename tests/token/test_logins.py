@@ -8,7 +8,7 @@ from support.world import World
 
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 
 
 def test_a_typed_password_goes_only_to_the_same_user_of_the_same_cluster() -> None:

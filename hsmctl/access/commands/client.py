@@ -15,8 +15,8 @@ from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.base.settings_hints import ADD_CLIENT
+from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.text_format import counted, some
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change

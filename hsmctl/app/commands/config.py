@@ -15,11 +15,11 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, Flags, Settings, Ui
-from hsmctl.base.settings_check import problems
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
-from hsmctl.base.settings_lines import key_lines, line_of
-from hsmctl.base.settings_loader import LAB, VARIABLES, config_path, config_text, context_from, read, read_ui
-from hsmctl.base.settings_values import nearest
+from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
+from hsmctl.base.settings.lines import key_lines, line_of
+from hsmctl.base.settings.loader import LAB, VARIABLES, config_path, config_text, context_from, read, read_ui
+from hsmctl.base.settings.values import nearest
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
@@ -443,7 +443,7 @@ def init(session: Session) -> int:
 
     With --profile or --region it gets a read-only default context for them, named by --context or after the profile.
     """
-    from hsmctl.base.settings_default import save_first_context
+    from hsmctl.base.settings.default import save_first_context
 
     where = config_path(session.environ)
     if where.exists() or where.is_symlink():
@@ -481,7 +481,7 @@ def _first_context(flags: Flags, where: Path) -> Context:
 @click.argument("name", metavar="CONTEXT", type=Completed("default context"))
 def use_context(session: Session, name: str) -> int:
     """Set the default context in the configuration file."""
-    from hsmctl.base.settings_default import set_default_context
+    from hsmctl.base.settings.default import set_default_context
 
     set_default_context(config_path(session.environ), name)
     chosen = session.environ.get("HSMCTL_CONTEXT", name)

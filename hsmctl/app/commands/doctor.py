@@ -26,8 +26,8 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings_hints import hint_lines
-from hsmctl.base.settings_loader import config_path, read
+from hsmctl.base.settings.hints import hint_lines
+from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.softhsm import explain_missing_softhsm, find_softhsm
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath

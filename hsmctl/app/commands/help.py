@@ -12,7 +12,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.manual_pages import MANUAL, SECTIONS, manual_text, page_names
-from hsmctl.base.settings_values import nearest
+from hsmctl.base.settings.values import nearest
 from hsmctl.cli.manual import show_page, show_text
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import wrapped

@@ -21,7 +21,7 @@ from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import private_folder
 from hsmctl.base.settings import Flags
-from hsmctl.base.settings_loader import chosen, config_path, folders, read_ui
+from hsmctl.base.settings.loader import chosen, config_path, folders, read_ui
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.verb import verb

@@ -22,7 +22,7 @@ from hsmctl.aws.iam_policy import (
 from hsmctl.aws.partition import partition_of
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import aws_source
-from hsmctl.base.settings_clusters import PLACEHOLDER
+from hsmctl.base.settings.clusters import PLACEHOLDER
 from hsmctl.base.state_url import state_url
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session

@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa, reason
 from hsmctl.base.pem import read_certificates
-from hsmctl.base.settings_hints import SET_CUSTOMER_CA
+from hsmctl.base.settings.hints import SET_CUSTOMER_CA
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.connection import Connection
 

@@ -17,7 +17,7 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.evidence import Failed, Grade, Outcome
-from hsmctl.base.setting_repairs import customer_ca_hint
+from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition

@@ -13,7 +13,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.cli_answers import LOG_START, CliAnswer, answer, cleaned, envelopes, without_log
 from hsmctl.host.io.terminal import Terminal

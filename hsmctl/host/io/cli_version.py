@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from hsmctl.base.errors import Conflict
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.cli_answers import cleaned
 from hsmctl.host.io.terminal import Terminal

@@ -19,8 +19,8 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
-from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.base.settings_hints import ALLOW_SUDO
+from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.base.settings.hints import ALLOW_SUDO
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.context_clients import ContextClients

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from hsmctl.aws.account import Account
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
-from hsmctl.base.settings_hints import ADD_CLIENT
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
 from hsmctl.host.io.trusted_ca import check_trusted_ca
 from hsmctl.host.rules.serving import Serving, not_served, serving

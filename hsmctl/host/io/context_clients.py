@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager
 from typing import NamedTuple, Protocol
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.io.client_hosts import HostConnections, unknown_client
 from hsmctl.host.io.host_files import HostFiles

@@ -14,7 +14,7 @@ from hsmctl.agent import one_hsm
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
-from hsmctl.base.settings_hints import ALLOW_SUDO
+from hsmctl.base.settings.hints import ALLOW_SUDO
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_prompt import CliDialog
 from hsmctl.host.io.cli_session import CliSession

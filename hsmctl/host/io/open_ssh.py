@@ -8,7 +8,7 @@ import subprocess
 import time
 from pathlib import Path
 
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.host.io.ssh_config import SshAddress, destination
 
 _NO_QUESTIONS = ("BatchMode=yes", "StrictHostKeyChecking=yes", "ControlMaster=no")

@@ -14,7 +14,7 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.settings_hints import ALLOW_SUDO
+from hsmctl.base.settings.hints import ALLOW_SUDO
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.rules.probe import PORTS
 

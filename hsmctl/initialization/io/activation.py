@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
-from hsmctl.base.settings_hints import ADD_CLIENT
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login

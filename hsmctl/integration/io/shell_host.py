@@ -15,7 +15,7 @@ from shlex import join, quote
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Denied
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import CLI
 from hsmctl.integration.io.shell import COMMAND_SECONDS, HostShell

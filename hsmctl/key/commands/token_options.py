@@ -13,8 +13,8 @@ from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import SAME_CLUSTER, Command, fill_blank
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, UsageError
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
-from hsmctl.base.settings_tokens import has_only_tokens, is_cluster_token
+from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token
 from hsmctl.cli.key_tokens import key_replicas, token_or_cluster
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session, named

@@ -10,7 +10,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings_loader import LAB
+from hsmctl.base.settings.loader import LAB
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View

@@ -14,7 +14,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
-from hsmctl.base.settings_hints import access_hint
+from hsmctl.base.settings.hints import access_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath
 from hsmctl.cli.session import Session

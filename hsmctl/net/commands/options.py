@@ -14,8 +14,8 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.settings_entries import ClientEntry
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session

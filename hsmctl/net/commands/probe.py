@@ -14,8 +14,8 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings_clients import client_hint, has_client_host
-from hsmctl.base.settings_hints import ADD_CLIENT
+from hsmctl.base.settings.clients import client_hint, has_client_host
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.partition import partition_of
 from hsmctl.base.errors import Denied
-from hsmctl.base.settings_hints import access_hint
+from hsmctl.base.settings.hints import access_hint
 from hsmctl.connection import Connection, Service
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.base.settings_hints import access_hint
+from hsmctl.base.settings.hints import access_hint
 from hsmctl.base.text_format import some
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.findings import Severity
-from hsmctl.base.settings_hints import SET_CUSTOMER_CA
+from hsmctl.base.settings.hints import SET_CUSTOMER_CA
 from hsmctl.posture.rules.rule import rule
 
 _CRITICAL, _HIGH, _MEDIUM, _LOW = Severity

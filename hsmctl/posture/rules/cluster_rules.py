@@ -15,7 +15,7 @@ from hsmctl.base.command import Blank, Command, joined
 from hsmctl.base.errors import OtherCa
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.setting_repairs import customer_ca_hint
+from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Ok
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic, approvers, disputed, largest

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, unread

@@ -10,7 +10,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.setting_repairs import customer_ca_hint
+from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.base.text_format import age, counted
 from hsmctl.cluster.rules.backup import Freshness, awaits_first_backup, checked
 from hsmctl.cluster.rules.past_drills import PastDrill, without_failed

@@ -9,7 +9,7 @@ from datetime import datetime
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cluster.rules.past_drills import PastDrill, failure_of
 from hsmctl.cluster.rules.safety_checks import existing_hsms

@@ -17,7 +17,7 @@ from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.output_files import FileKind, write_output
-from hsmctl.base.settings_loader import chosen, load
+from hsmctl.base.settings.loader import chosen, load
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds

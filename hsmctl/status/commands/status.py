@@ -19,7 +19,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings_clients import client_hint, has_client_host
+from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines

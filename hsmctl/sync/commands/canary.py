@@ -9,7 +9,7 @@ import click
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cli.key_tokens import key_replicas
 from hsmctl.cli.parameters import CLUSTER_NAME, crypto_user_option, timeout_option

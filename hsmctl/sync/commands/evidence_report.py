@@ -11,9 +11,9 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.fix import Fix
-from hsmctl.base.setting_repairs import stored_login_hint
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_clients import client_hint, has_client_host
+from hsmctl.base.settings.clients import client_hint, has_client_host
+from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.session import Session

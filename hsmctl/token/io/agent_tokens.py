@@ -20,7 +20,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable, UsageError, reason
 from hsmctl.base.secret import Secret, redact
-from hsmctl.base.settings_hints import ADD_CLIENT
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.text_format import printable
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, TokenAddress, parse_address
 from hsmctl.token.io.agent_channel import AGENT, Channel, open_module, open_node

@@ -17,7 +17,7 @@ from hsmctl import __version__, agent
 from hsmctl.agent.boot import BOOT, PYTHONS
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.settings_hints import toml_hint
+from hsmctl.base.settings.hints import toml_hint
 from hsmctl.base.text_format import printable
 from hsmctl.token.io.address import RemoteAddress
 

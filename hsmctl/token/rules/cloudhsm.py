@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.settings_hints import SET_TOKEN_CLUSTER
+from hsmctl.base.settings.hints import SET_TOKEN_CLUSTER
 from hsmctl.token.rules.key import CLASSES, CURVES, KEY_TYPES, LONGEST_LABEL, SIZES, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_purpose import HALVES, USES, possible_uses

@@ -25,7 +25,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Flags
-from hsmctl.base.settings_loader import load as load_settings
+from hsmctl.base.settings.loader import load as load_settings
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Connection
 from hsmctl.host.approval import AdminAccess

@@ -20,7 +20,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Flags
-from hsmctl.base.settings_loader import load as load_settings
+from hsmctl.base.settings.loader import load as load_settings
 from hsmctl.connection import Connection
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
 from hsmctl.lab.network.address_plan import SECRET

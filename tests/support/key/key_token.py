@@ -23,7 +23,7 @@ from support.world import World
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context, Settings
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.connection import Connection
 from hsmctl.token.io.agent_channel import AGENT
 from hsmctl.token.io.agent_tokens import Token, Tokens

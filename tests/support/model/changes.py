@@ -10,7 +10,7 @@ from support.model.true_cluster import OWNERS, USERS, is_key
 from support.sample_cluster import ZONES, aes
 
 from hsmctl.aws.cluster import HsmState
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.text_format import counted
 
 SMALL_CLUSTER = "--allow-outage x --allow-single-az x"

@@ -20,7 +20,7 @@ from support.world import ACCOUNT, REGION, World
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.base.state_url import StateUrl
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics

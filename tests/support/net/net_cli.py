@@ -12,7 +12,7 @@ from support.net.network_world import SnapshotNetwork, cluster_of
 from support.world import ACCOUNT, FakePlane, World
 
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 
 
 def written(folder: Path, document: Mapping[str, Any]) -> str:

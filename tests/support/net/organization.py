@@ -12,7 +12,7 @@ from support.net.network_world import REGION, SnapshotNetwork, cluster_of
 from support.world import ACCOUNT, FakePlane, World
 
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import AccountEntry, ClientEntry
+from hsmctl.base.settings.entries import AccountEntry, ClientEntry
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery
 
 NETWORK = "222222222222"

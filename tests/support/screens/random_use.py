@@ -27,7 +27,7 @@ from support.world_faults import FAULTS, healthy
 from textual.worker import WorkerFailed
 
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.connection import Connection
 
 _SESSION = 500

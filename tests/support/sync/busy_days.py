@@ -25,7 +25,7 @@ from hsmctl.app.plans import with_key_check
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.io.audit_log import AuditLogEntries, AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics

@@ -16,7 +16,7 @@ from support.token.softhsm_token import LABEL, MODULE, PASSWORD, USER
 
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
 from hsmctl.token.replicas import token_replicas

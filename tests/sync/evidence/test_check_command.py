@@ -17,7 +17,7 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 

@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import TokenEntry
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.token.rules.key import Proof, ProofKind
 
 FIGURES = "| keys=5 replicas=3 unreadable"

@@ -9,7 +9,7 @@ from support.command_run import hsmctl
 from support.world import HSMS, World, aes, lab_context, seed_keys
 
 from hsmctl.base.errors import ExitCode, Unreachable
-from hsmctl.base.settings_entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
 
 WITH_CLIENT = replace(lab_context(), clients=(ClientEntry(name="app1", host="app1.internal"),))

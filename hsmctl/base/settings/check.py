@@ -18,9 +18,9 @@ from hsmctl.base.pem import read_certificates
 from hsmctl.base.secret import Secret, Source, SourceKind, read_secret
 from hsmctl.base.secret_names import name_problem
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.base.settings_clusters import ID_PREFIX, PLACEHOLDER, is_template
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry, TokenEntry
-from hsmctl.base.settings_values import nearest
+from hsmctl.base.settings.clusters import ID_PREFIX, PLACEHOLDER, is_template
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
+from hsmctl.base.settings.values import nearest
 from hsmctl.base.text_format import shell_word
 
 _REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)*-(central|(north|south)?(east|west)|north|south)-\d{1,2}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hsmctl.base.errors import HsmctlError, NoCustomerCa
-from hsmctl.base.settings_hints import ADD_CRYPTO_USER, SET_CUSTOMER_CA, toml_hint
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER, SET_CUSTOMER_CA, toml_hint
 
 
 def customer_ca_hint(error: HsmctlError) -> str:

@@ -19,8 +19,8 @@ from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings, Ui
-from hsmctl.base.settings_lines import key_lines, line_of
-from hsmctl.base.settings_values import context_values, nearest, refuse_unknown, table, ui_values
+from hsmctl.base.settings.lines import key_lines, line_of
+from hsmctl.base.settings.values import context_values, nearest, refuse_unknown, table, ui_values
 from hsmctl.base.text_file import read_text
 from hsmctl.base.text_format import shell_word
 

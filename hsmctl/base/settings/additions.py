@@ -13,7 +13,7 @@ from typing import Any
 
 from hsmctl.base.errors import Conflict, explained
 from hsmctl.base.private_files import private_folder, write_atomically
-from hsmctl.base.settings_hints import toml_key
+from hsmctl.base.settings.hints import toml_key
 from hsmctl.base.text_file import encoding_of
 
 

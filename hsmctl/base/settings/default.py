@@ -11,8 +11,8 @@ from pathlib import Path
 from hsmctl.base.errors import Conflict, UsageError, explained
 from hsmctl.base.private_files import atomic_writer, private_folder, write_atomically
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_loader import LAB, read
-from hsmctl.base.settings_values import nearest
+from hsmctl.base.settings.loader import LAB, read
+from hsmctl.base.settings.values import nearest
 from hsmctl.base.text_file import encoding_of
 from hsmctl.base.text_format import shell_word
 

@@ -1,6 +1,6 @@
 """The settings as frozen values; a context contains everything about one environment.
 
-`settings_loader` finds and reads them.
+`loader` finds and reads them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from hsmctl.base.errors import Denied
 
 if TYPE_CHECKING:
     from hsmctl.base.secret import Source
-    from hsmctl.base.settings_entries import AccountEntry, ClientEntry, ClusterEntry, TokenEntry
+    from hsmctl.base.settings.entries import AccountEntry, ClientEntry, ClusterEntry, TokenEntry
     from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
 

@@ -6,7 +6,7 @@ import json
 import shlex
 
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_hints import ADD_CLIENT, toml_hint
+from hsmctl.base.settings.hints import ADD_CLIENT, toml_hint
 
 
 def has_client_host(context: Context) -> bool:

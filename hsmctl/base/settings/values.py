@@ -17,10 +17,10 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.secret import Source, SourceKind, parse_source
 from hsmctl.base.settings import EVERY_ACCOUNT, ContextKind
-from hsmctl.base.settings_hints import ADD_CLIENT, ENTRIES, toml_hint
+from hsmctl.base.settings.hints import ADD_CLIENT, ENTRIES, toml_hint
 
 if TYPE_CHECKING:
-    from hsmctl.base.settings_entries import AccountEntry, ClientEntry, ClusterEntry, TokenEntry
+    from hsmctl.base.settings.entries import AccountEntry, ClientEntry, ClusterEntry, TokenEntry
     from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
 
@@ -87,7 +87,7 @@ def _example(what: str) -> str:
 
 
 def _tokens(raw: object, what: str, path: Path) -> tuple[TokenEntry, ...]:
-    from hsmctl.base.settings_entries import TokenEntry
+    from hsmctl.base.settings.entries import TokenEntry
 
     rows = _entries(raw, what, path, _TOKEN_KEYS)
     _refuse_missing(rows, what, "name", "module")
@@ -95,7 +95,7 @@ def _tokens(raw: object, what: str, path: Path) -> tuple[TokenEntry, ...]:
 
 
 def _clients(raw: object, what: str, path: Path) -> tuple[ClientEntry, ...]:
-    from hsmctl.base.settings_entries import ClientEntry
+    from hsmctl.base.settings.entries import ClientEntry
 
     rows = _entries(raw, what, path, _CLIENT_KEYS)
     _refuse_missing(rows, what, "name")
@@ -113,7 +113,7 @@ def _clients(raw: object, what: str, path: Path) -> tuple[ClientEntry, ...]:
 
 
 def _cluster_tables(raw: object, what: str, path: Path) -> Mapping[str, ClusterEntry]:
-    from hsmctl.base.settings_entries import ClusterEntry
+    from hsmctl.base.settings.entries import ClusterEntry
 
     if isinstance(raw, str | list):
         raise UsageError(what, "not a table", "did you mean clusters?")
@@ -127,7 +127,7 @@ def _cluster_tables(raw: object, what: str, path: Path) -> Mapping[str, ClusterE
 
 
 def _accounts(raw: object, what: str, path: Path) -> Mapping[str, AccountEntry]:
-    from hsmctl.base.settings_entries import AccountEntry
+    from hsmctl.base.settings.entries import AccountEntry
 
     entries = {}
     for account, raw_entry in table(raw, what, path).items():

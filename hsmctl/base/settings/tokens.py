@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from hsmctl.base.settings import Context
-    from hsmctl.base.settings_entries import TokenEntry
+    from hsmctl.base.settings.entries import TokenEntry
 
 
 def is_cloudhsm_library(module: str) -> bool:

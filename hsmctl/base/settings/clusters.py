@@ -10,7 +10,7 @@ from pathlib import Path
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings_entries import ClientEntry, ClusterEntry
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 
 PLACEHOLDER = "{cluster}"
 ID_PREFIX = "cluster-"
