@@ -113,6 +113,7 @@ class Keys(Service):
             UsageError: CloudHSM does not support such a key.
             Denied: The context does not allow changes, or the login was refused.
             Conflict: An object with this label or id exists, there is no replica, or the key got more rights.
+            HsmctlError: An HSM or the token could not be read, so the label may be in use.
         """
         check_spec(spec)
         break_glass = self.connection.check_may_write()
@@ -120,15 +121,32 @@ class Keys(Service):
             raise no_hsm_error()
         login = self.connection.login(replicas[0])
         deadline = self.clock.monotonic() + seconds
-        for reading in self._readings(replicas, seconds):
-            if isinstance(reading.outcome, Ok) and not allow_duplicate:
-                _check_name_is_free(spec, reading.outcome.value, reading.replica)
+        if not allow_duplicate:
+            self._check_name(spec, replicas, seconds)
         where = {"on": replicas[0].name, "cluster_id": replicas[0].cluster_id or None}
         self.journal.append("key-generate", {"spec": spec, **where, "break_glass": break_glass})
         keys = self._make(replicas[0], login, spec, access, deadline)
         created = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
         self.journal.append("key-generated", {"label": spec.label, "seen_on": created.seen_on})
         return created
+
+    def _check_name(self, spec: KeySpec, replicas: Sequence[Replica], seconds: float) -> None:
+        """Refuse a label or id that is in use, or that could not be looked for.
+
+        One token of a cluster shows all its keys. Where HSMs are read singly, each ACTIVE one may have the label.
+        """
+        first, *others = replicas
+        asked = [first, *(other for other in others if other.is_single_hsm and not other.absent)]
+        errors: dict[str, HsmctlError] = {}
+        for reading in self._readings(asked, seconds):
+            if isinstance(reading.outcome, Ok):
+                _check_name_is_free(spec, reading.outcome.value, reading.replica)
+            else:
+                errors[reading.replica.name] = reading.outcome.error
+        if first.name in errors:
+            raise errors[first.name]
+        for error in errors.values():
+            raise Unreachable(f"cannot check that label {text(spec.label)!r} is free", str(error), error.hint)
 
     def _readings(self, replicas: Sequence[Replica], seconds: float) -> Iterable[Reading]:
         from hsmctl.sync.replica_check import ReplicaChecks  # it loads the comparison, which a listing does not need

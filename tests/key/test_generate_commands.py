@@ -42,11 +42,23 @@ def test_a_key_missing_on_an_hsm_is_a_partial_result() -> None:
     assert ran.err.startswith("next: hsmctl sync check cluster-")
 
 
+@pytest.mark.parametrize("unread", HSMS[:2])
+def test_no_key_is_created_if_an_hsm_could_not_be_asked_for_the_label(unread: str) -> None:
+    world = World()
+    world.tokens.errors[unread] = Unreachable(unread, "down")
+    ran = hsmctl(world, "key", "generate", "AES", "--label", "payments")
+
+    assert ran.code == ExitCode.UNKNOWN
+    assert f"{unread}: down" in ran.err
+    assert world.journal.written == []
+    assert world.tokens.held == World().tokens.held
+
+
 def test_the_journal_records_start_and_end() -> None:
     world = World()
     hsmctl(world, "key", "generate", "AES", "--label", "payments")
     world.tokens.errors[HSMS[0]] = Unreachable(HSMS[0], "down")
-    hsmctl(world, "key", "generate", "AES", "--label", "refunds", "--deadline", "1s")
+    hsmctl(world, "key", "generate", "AES", "--label", "refunds", "--deadline", "1s", "--allow-duplicate")
 
     kinds = [record["kind"] for record in world.journal.written]
     assert kinds == ["key-generate", "key-generated", "key-generate", "key-not-generated"]
