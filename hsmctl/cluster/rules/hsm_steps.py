@@ -7,7 +7,7 @@ under a new id, and one whose creation got no answer, count like any other.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
@@ -69,6 +69,15 @@ class FinalSize(Inputs):
 
     total: int | None = None
     """How many HSMs the cluster should have by then."""
+
+
+def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
+    """The HSMs that these steps delete by name.
+
+    A restore test stores the same action without a name: it deletes whatever HSMs its temporary cluster has.
+    """
+    deleting = (step for step in steps if step.action == ClusterAction.DELETE_HSM)
+    return [HsmDeletion.of(step.inputs) for step in deleting if "hsm" in step.inputs]
 
 
 def ending_with(steps: Sequence[Step], total: int) -> tuple[Step, ...]:

@@ -11,7 +11,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.client_check import ClientState
 
@@ -87,8 +87,7 @@ def _is_parking(operation: Operation) -> bool:
 
 
 def _deletions(operation: Operation) -> list[HsmDeletion]:
-    steps = (record.step for record in operation.steps if record.changed)
-    return [HsmDeletion.of(step.inputs) for step in steps if step.action == ClusterAction.DELETE_HSM]
+    return hsm_deletions(record.step for record in operation.steps if record.changed)
 
 
 def _creations(operations: Sequence[Operation]) -> list[HsmCreation]:

@@ -7,8 +7,7 @@ from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.change.rules.operation import Operation
-from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import HsmDeletion
+from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, ConfiguredCluster
 from hsmctl.host.rules.serving import hsm_addresses
 
@@ -90,9 +89,8 @@ def last_owners(operations: Sequence[Operation], region: str) -> dict[str, str]:
     for operation in operations:
         if operation.plan.region != region:
             continue
-        for record in operation.steps:
-            if record.changed and record.step.action == ClusterAction.DELETE_HSM:
-                owners[HsmDeletion.of(record.step.inputs).address or ""] = operation.target
+        for deletion in hsm_deletions(record.step for record in operation.steps if record.changed):
+            owners[deletion.address or ""] = operation.target
     return owners
 
 
