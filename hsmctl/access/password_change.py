@@ -87,8 +87,8 @@ class PasswordChanges(Service):
             return self._plan_rotation(cluster, access, RoleInputs.of(setting_steps[0].inputs), setting_steps, place)
         return self._plan_given(cluster, access, user, setting_steps, place)
 
-    def check_stored_is_current(self, cluster: Cluster, name: str) -> tuple[str, ...]:
-        """Check the context's password before a repair sets it again; returns a warning if it may be outdated.
+    def add_stored_password_check(self, plan: Plan, cluster: Cluster, name: str) -> Plan:
+        """Warn if the plan sets a stored password that may be outdated; one that was refused needs a confirmation.
 
         Raises:
             Conflict: hsmctl has replaced it with another one.
@@ -97,7 +97,7 @@ class PasswordChanges(Service):
         source = self.connection.context_of(cluster).password_source(name)
         password = self._readable(passwords.place_of(source, name), name, cluster)
         if password is None:
-            return ()
+            return plan
         stored = self.use(ReplacedPasswords).stored_password(cluster.cluster_id, name, source)
         was_refused = self.connection.breaker.has_refused(cluster.cluster_id, Login(name, password))
         change = stored.change
@@ -105,13 +105,20 @@ class PasswordChanges(Service):
             stored.moved_to or change.is_pending or (stored.place and change.left_in == stored.place)
         )
         newer_password = self._readable(stored.moved_to, name, cluster)
-        if newer_password == password:
-            return ()
-        if was_left and (newer_password is not None or was_refused):
+        if newer_password == password and not was_refused:
+            return plan
+        if was_left and newer_password != password and (newer_password is not None or was_refused):
             raise Conflict(f"the context has an old password of {name}", stored.history, str(stored.fix))
-        if was_left or was_refused:
-            return (f"this sets the stored password of {name}, which may be an old one. {stored.history}",)
-        return ()
+        if was_refused:
+            warning = (
+                f"this sets the stored password of {name}, which the HSMs have refused. {stored.history} Applications"
+                f" that have a newer one could no longer log in. To avoid that, first {stored.fix}"
+            )
+            return replace(plan, warnings=(*plan.warnings, warning), confirmed_by=plan.confirmation)
+        if was_left:
+            warning = f"this sets the stored password of {name}, which may be an old one. {stored.history}"
+            return replace(plan, warnings=(*plan.warnings, warning))
+        return plan
 
     def _readable(self, place: str, name: str, cluster: Cluster) -> Secret | None:
         if place:

@@ -20,7 +20,7 @@ from hsmctl.access.passwords import Passwords
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, MfaInputs, RoleInputs, UserInputs
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
+from hsmctl.base.errors import Conflict, Denied, DeviceError, Partial, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
@@ -53,6 +53,9 @@ AGAIN = timedelta(minutes=15)
 """When the coverage should be checked again: an HSM that is added now gets its users from an earlier snapshot."""
 _SETTING = (AccessAction.CREATE_USER, AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA)
 """The steps that set a password."""
+_GONE = "gone"
+_REFUSAL = "refusal"
+"""The result of a deletion that some HSMs made and others did not: cloudhsm-cli's error."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,7 +107,14 @@ class UserAccounts(AdminPlans):
             ),
             AccessAction.CHECK_USER: Runner(self._check, uses=host_uses),
         }
-        return Playbook(runners, self._preconditions.readers, self._preconditions.looking, starting=self._starting)
+        return Playbook(
+            runners,
+            self._preconditions.readers,
+            self._preconditions.looking,
+            starting=self._starting,
+            risk=_deletion_risk,
+            check_result=_check_deleted,
+        )
 
     def _starting(self, plan: Plan) -> Plan:
         """A plan that can save a password starts only if its admin's password is at hand."""
@@ -228,6 +238,7 @@ class UserAccounts(AdminPlans):
         )
         steps = (enrol, _check_step(access, user.name))
         plan = self._user_plan(cluster, access, f"enable MFA for {user.name}", steps, _effects_on_approver(user))
+        plan = self.use(PasswordChanges).add_stored_password_check(plan, cluster, user.name)
         return replace(plan, warnings=(*_mfa_warnings(user, users), *plan.warnings))
 
     def plan_disenrol(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
@@ -281,9 +292,8 @@ class UserAccounts(AdminPlans):
         self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
     ) -> Plan:
         """A plan that sets the user's stored password again, which must not undo a change of it."""
-        warnings = self.use(PasswordChanges).check_stored_is_current(cluster, effects.user)
         plan = self._user_plan(cluster, access, title, steps, replace(effects, repair="yes"))
-        return replace(plan, warnings=(*plan.warnings, *warnings))
+        return self.use(PasswordChanges).add_stored_password_check(plan, cluster, effects.user)
 
     def _user_plan(
         self,
@@ -335,7 +345,16 @@ class UserAccounts(AdminPlans):
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         user = DeletionInputs.of(step.inputs)
-        yield from self._as_admin(step, lambda session, approval: session.delete_user(user.name, user.role, approval))
+        try:
+            yield from self._as_admin(
+                step, lambda session, approval: session.delete_user(user.name, user.role, approval)
+            )
+        except DeviceError as error:
+            # Each HSM decides by itself, so the others may have deleted the user.
+            remaining = self._user(step)
+            if remaining is not None and (remaining.coverage == FULL or remaining.role != user.role):
+                raise
+            return {_REFUSAL: error.why}
 
         def is_deleted(finding: Finding) -> bool:
             return finding.owner == user.name.lower()
@@ -392,7 +411,7 @@ class UserAccounts(AdminPlans):
         return None
 
     def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """Check that the user is now on every HSM, or deleted from every HSM.
+        """Check that the user is now on every HSM. What a deletion has left is judged by `_check_deleted`.
 
         Raises:
             Partial: an HSM missed the change.
@@ -403,9 +422,9 @@ class UserAccounts(AdminPlans):
         if user is None:
             if not inputs.gone:
                 raise _missed_change(inputs.name, "the user does not exist")
-            coverage = "gone"
+            coverage = _GONE
         else:
-            if inputs.gone or user.coverage != FULL:
+            if not inputs.gone and user.coverage != FULL:
                 raise _missed_change(inputs.name, f"coverage {user.coverage}")
             coverage = user.coverage
         look_again_at = self.clock.now() + AGAIN
@@ -439,6 +458,47 @@ def _missed_change(name: str, state: str) -> Partial:
     return Partial(
         f"user {name}", f"the change is not on every HSM: {state}", Command("user repair", name, cluster=SAME_CLUSTER)
     )
+
+
+def _check_deleted(plan: Plan, results: StepResults) -> None:
+    """Say what a deletion has left. Its operation is closed by now, so that it blocks neither way out.
+
+    Raises:
+        Partial: an HSM still has the user, or may have it.
+    """
+    last_step = plan.steps[-1]
+    if last_step.action != AccessAction.CHECK_USER:
+        return
+    inputs = CoverageInputs.of(last_step.inputs)
+    refusal = results.get(_REFUSAL, "")
+    if not inputs.gone or (results["coverage"] == _GONE and not refusal):
+        return
+    name = inputs.name
+    delete_again = Command("user delete", name, cluster=SAME_CLUSTER)
+    if results["coverage"] == FULL:
+        raise Partial(f"user {name} was not deleted", "every HSM still has it", delete_again)
+    if results["coverage"] == _GONE:
+        raise Partial(
+            f"user {name} was deleted from the connected HSMs, and may remain on others",
+            refusal,
+            Command("user list", cluster=SAME_CLUSTER),
+        )
+    raise Partial(
+        f"user {name} was deleted from some HSMs and remains on others, so its logins can fail",
+        refusal,
+        "to keep it: "
+        + Command("user repair", name, cluster=SAME_CLUSTER)
+        + "; to finish, once it is logged out and owns no keys: "
+        + delete_again,
+    )
+
+
+def _deletion_risk(operation: Operation) -> str:
+    """What an interrupted deletion may have left."""
+    for record in operation.left:
+        if record.step.action == AccessAction.DELETE_USER and record.changed:
+            return f"user {DeletionInputs.of(record.step.inputs).name} may be deleted from some HSMs only"
+    return ""
 
 
 def _is_locked(user: HsmUser) -> bool:

@@ -12,7 +12,7 @@ from support.host.memory_clients import MemoryConsoles, Stored
 from support.initialization import certificates
 from support.world import CLUSTER, HSMS, NOW, World
 
-from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.errors import DeviceError, ExitCode, Unreachable
 from hsmctl.host.rules.mtls import MtlsEnforcement
 
 CONFIRM = ("--confirm", CLUSTER[-6:])
@@ -64,6 +64,48 @@ def test_a_deletion_that_an_hsm_missed_is_partial(world, reached):
     world.add("alice", ALICE)
     world.change_only(reached)
     assert world.run("user", "delete", "alice", *CONFIRM).code == ExitCode.PARTIAL
+
+
+def refuse_after(world, hsms):
+    """Let these HSMs make a change of users, and the next one refuse it."""
+
+    def each(change):
+        for hsm_id in hsms:
+            change(world.cluster.users[hsm_id])
+        raise DeviceError("user delete", "User is logged in and can not be deleted")
+
+    world.cluster.each = each
+
+
+@pytest.mark.parametrize(("way_out", "copies"), [(("repair", "alice"), 3), (("delete", "alice", *CONFIRM), 0)])
+def test_a_deletion_that_one_hsm_refuses_says_what_it_left(world, way_out, copies):
+    world.add("alice", ALICE)
+    refuse_after(world, HSMS[:2])
+    ran = world.run("user", "delete", "alice", *CONFIRM)
+    assert ran.code == ExitCode.PARTIAL
+    assert "deleted from some HSMs and remains on others" in ran.err
+    assert "is logged in" in ran.err
+    assert f"hsmctl user {way_out[0]} alice" in ran.err
+    del world.cluster.each
+    assert world.run("user", *way_out).code == ExitCode.OK
+    assert len(list(filter(None, world.copies("alice")))) == copies
+
+
+@pytest.mark.parametrize(
+    ("reached", "code", "says"), [((), ExitCode.DEVICE, "is logged in"), (HSMS, ExitCode.PARTIAL, "may remain on")]
+)
+def test_a_deletion_with_an_error_is_never_done(world, reached, code, says):
+    world.add("alice", ALICE)
+    refuse_after(world, reached)
+    ran = world.run("user", "delete", "alice", *CONFIRM)
+    assert ran.code == code
+    assert says in ran.err
+
+
+def test_an_interrupted_deletion_says_what_it_may_have_left(world):
+    world.add("alice", ALICE)
+    world.cluster.cut_after = 1
+    assert "alice may be deleted from some HSMs only" in world.run("user", "delete", "alice", *CONFIRM).err
 
 
 @pytest.mark.parametrize("reached", [0, 2])

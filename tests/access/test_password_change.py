@@ -674,7 +674,7 @@ def test_a_repair_does_not_bring_back_the_old_password(tmp_path: Path, verb: str
 
 @pytest.mark.parametrize(
     ("in_journal", "was_refused", "code", "says"),
-    [(True, True, 5, "has an old password"), (True, False, 0, "may be an old"), (False, True, 0, "may be an old")],
+    [(True, True, 5, "has an old password"), (True, False, 0, "may be an old"), (False, True, 2, "have refused")],
 )
 def test_an_unlock_without_the_new_password_at_hand(tmp_path: Path, in_journal, was_refused, code, says) -> None:
     vault = Vault(tmp_path, "file")
@@ -686,3 +686,16 @@ def test_an_unlock_without_the_new_password_at_hand(tmp_path: Path, in_journal, 
         advice_after_a_refusal(vault)
     lock(vault, "crypto_user")
     assert says in vault.run("user unlock crypto_user", code).err
+
+
+@pytest.mark.parametrize("verb", ["unlock", "repair"])
+def test_a_refused_password_is_set_only_with_a_confirmation(tmp_path: Path, verb: str) -> None:
+    vault = Vault(tmp_path, "file")
+    for users in vault.hsms.users.values():
+        users["crypto_user"] = replace(users["crypto_user"], password=LEAKED)
+    advice_after_a_refusal(vault)
+    lock(vault, "crypto_user")
+    assert "first store the current password of crypto_user in" in vault.run(f"user {verb} crypto_user", 2).err
+    assert vault.password("crypto_user") == Secret(LEAKED)
+    vault.run(f"user {verb} crypto_user --confirm {world.CLUSTER[-6:]}")
+    assert vault.password("crypto_user") == vault.storage("crypto_user").read()
