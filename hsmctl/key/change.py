@@ -52,6 +52,7 @@ from hsmctl.key.rules.change_steps import (
 )
 from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
 from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import Finding
@@ -239,7 +240,11 @@ class KeyChange(Service):
             for key in changed
         )
         unchanged_halves = [half for half in other_halves(chosen, keys) if attributes_of_half(half, wanted)]
-        warnings = _irreversible_warning(wanted), _unchanged_halves(unchanged_halves, "not changed")
+        warnings = (
+            _lost_uses_warning(settings),
+            _irreversible_warning(wanted),
+            _unchanged_halves(unchanged_halves, "not changed"),
+        )
         return self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
 
     def make_plan(
@@ -493,6 +498,19 @@ def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
     final = {name: value for name, value in wanted.items() if _ONE_WAY.get(name) is value}
     if final:
         return f"setting {_as_text(final)} cannot be undone"
+    return ""
+
+
+def _lost_uses_warning(settings: Mapping[Key, Mapping[str, bool | bytes]]) -> str:
+    """A warning about what stops working; a value that a key has already takes nothing away."""
+    new_values = {
+        name: value
+        for key, values in settings.items()
+        for name, value in values.items()
+        if name in key.unknown or value != (name in key.attributes)
+    }
+    if stops := what_stops(new_values):
+        return f"after this change, {stops}"
     return ""
 
 

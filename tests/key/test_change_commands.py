@@ -121,6 +121,13 @@ def test_a_plan_says_which_attribute_cannot_be_set_back(world: TokenWorld, chang
     assert ("setting extractable false cannot be undone" in ran.out + ran.err) == final
 
 
+def test_a_plan_says_what_stops_when_a_key_loses_a_use(world: TokenWorld) -> None:
+    world.ok("key", "generate", "aes", "--label", "sealing", "--for", "data")
+    plan = world.ok("key", "set", "sealing", "decrypt=false", "unwrap=false", "--dry-run").out
+    assert "can no longer be decrypted" in plan
+    assert "unwrapped" not in plan
+
+
 def test_show_takes_a_pair_whose_halves_share_a_label_as_one_key(world: TokenWorld) -> None:
     world.ok("key", "generate", "ec", "--label", "shown")
     shown = world.ok("key", "show", "shown", "-o", "json").document["data"]

@@ -8,6 +8,7 @@ from datetime import timedelta
 import pytest
 from support.world import NOW
 
+from hsmctl.base.command import commands_in
 from hsmctl.base.errors import UsageError
 from hsmctl.base.findings import Severity
 from hsmctl.host.rules.reported import ReportedKey
@@ -240,6 +241,13 @@ def test_sharing_and_approvals_come_from_cloudhsm_cli(key: Key, told: dict[str, 
 def test_a_violation_names_the_use_to_turn_off() -> None:
     (violation,) = asked(replace(AES, attributes=AES.attributes | {"wrap", "decrypt"}), "KY-06").findings
     assert (violation.saw, violation.surplus_use) == ("may wrap and decrypt", "decrypt")
+    assert "can no longer be decrypted" in violation.stops
+
+
+@pytest.mark.parametrize("rule", sorted(RULES.keys() - {"KY-06"}))
+def test_a_fix_that_takes_a_permission_away_says_what_stops(rule: str) -> None:
+    verbs = {command.verb for command in commands_in(RULES[rule].fix)}
+    assert bool(RULES[rule].stops) == bool(verbs & {"key set", "key disable"})
 
 
 def test_missing_and_ambiguous_reports_are_unjudged() -> None:

@@ -51,6 +51,8 @@ class LintRow:
     rule_says: str
     fix: str
     """The next command."""
+    fix_stops: str | None = None
+    """What no longer works after the fix."""
     basis: str
 
 
@@ -126,6 +128,7 @@ def _lint_row(finding: Violation, on: str) -> LintRow:
         why=rule.why,
         rule_says=rule.says,
         fix=fix,
+        fix_stops=finding.stops or None,
         basis=rule.basis,
     )
 
@@ -194,6 +197,9 @@ def _violation_lines(rule: RuleRow, broken: Sequence[LintRow], page: Page) -> It
     yield from wrapped("  why", f"{broken[0].why} ({broken[0].basis})".split(), page.width, 8)
     for step in dict.fromkeys(_shared_step(rule, rows) for rows in rows_by_violation.values()):
         yield from _step_lines(step)
+    for stops in dict.fromkeys(row.fix_stops for row in broken):
+        if stops:
+            yield from wrapped("  then", stops.split(), page.width, 8)
 
 
 def _violation_words(violation: str, rows: Sequence[LintRow], page: Page) -> list[str]:

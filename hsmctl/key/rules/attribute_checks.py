@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.key.rules.lint_rules import Broken, Doubt
+from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_purpose import possible_uses
 from hsmctl.token.rules.transport_name import PREFIX
@@ -137,7 +138,7 @@ def _combines_uses(key: Key) -> RuleCheckResult:
         purpose = "kek" if [*second_uses] == ["unwrap"] else "data"
         generate = (
             Command("key generate", kind, cluster=SAME_CLUSTER, options={"--for": purpose, "--label": Blank("NEW")})
-            + ", for a second key"
+            + ", for a second key; move the applications and their data to it"
         )
         settings = [f"{use}=false" for use in second_uses]
         use, surplus_use = pairs[0]
@@ -145,6 +146,7 @@ def _combines_uses(key: Key) -> RuleCheckResult:
             f"may {use} and {surplus_use}",
             generate + "; " + Command("key set", Blank("KEY"), *settings, cluster=SAME_CLUSTER),
             surplus_use,
+            stops=what_stops(dict.fromkeys(second_uses, False)),
         )
     possible = possible_uses(key.key_type, key.identity.object_class)
     suspected_uses = key.attributes | key.unknown & {*possible}

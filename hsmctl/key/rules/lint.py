@@ -146,6 +146,7 @@ def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Viol
             key=key,
             saw=outcome.saw,
             step=outcome.step,
+            stops=outcome.stops or rule.stops,
             surplus_use=outcome.surplus_use,
             is_overshared=outcome.is_overshared,
             fingerprint=fingerprints.get((key.identity, key.material), ""),

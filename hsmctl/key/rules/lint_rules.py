@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, fill_blank
 from hsmctl.base.findings import Severity
+from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import uri_to_type
 
@@ -26,6 +27,8 @@ class Rule:
     """The consequence of a violation."""
     fix: str
     """The next steps, separated by semicolons; KEY stands for the key's URI."""
+    stops: str = ""
+    """What no longer works after the fix."""
     basis: str
     """The source of the rule."""
 
@@ -40,6 +43,8 @@ class Violation:
     """The violation, such as `is extractable`."""
     step: str = ""
     """The next step, if the rule's own does not fit."""
+    stops: str = ""
+    """What no longer works after the fix."""
     fingerprint: str = ""
     """The `x-fingerprint` of its URI."""
     surplus_use: str = ""
@@ -68,7 +73,11 @@ class Broken(NamedTuple):
     surplus_use: str = ""
     """The use to turn off, if the key combines two that conflict."""
     is_overshared: bool = False
+    stops: str = ""
+    """What no longer works after its own step."""
 
+
+_DISABLED = "applications can no longer use the disabled key, not even to decrypt, unwrap or verify what it protected"
 
 RULES = {
     rule.rule_id: rule
@@ -80,6 +89,7 @@ RULES = {
             why="anyone who can use a wrapping key can export it from the HSM",
             fix=Command("key set", Blank("KEY"), "extractable=false", cluster=SAME_CLUSTER)
             + "; or --allow LABEL, if it must be extractable",
+            stops=what_stops({"extractable": False}),
             basis="NIST SP 800-57 part 1, 6.2.1.3; PCI DSS 3.6.1.2",
         ),
         Rule(
@@ -98,6 +108,7 @@ RULES = {
             why="anyone who knows the wrapping key's value can read the key",
             fix=Command("key set", Blank("KEY"), "wrap_with_trusted=true", cluster=SAME_CLUSTER)
             + ", which cannot be undone",
+            stops=what_stops({"wrap_with_trusted": True}),
             basis="PKCS#11 wrap attacks; NIST SP 800-57 part 1, 6.2",
         ),
         Rule(
@@ -107,6 +118,7 @@ RULES = {
             why="a copy of it can unwrap everything that it wrapped",
             fix="wrap its keys again with a trusted, non-extractable key; "
             + Command("key disable", Blank("KEY"), cluster=SAME_CLUSTER),
+            stops=_DISABLED,
             basis="dual control",
         ),
         Rule(
@@ -119,6 +131,7 @@ RULES = {
             )
             + ", or another approved type; "
             + Command("key disable", Blank("KEY"), cluster=SAME_CLUSTER),
+            stops=_DISABLED,
             basis="NIST SP 800-57 part 1, tables 2 and 4; SP 800-131A; SP 800-186",
         ),
         Rule(
@@ -127,8 +140,8 @@ RULES = {
             says="each key should have a single purpose",
             why="one operation can expose what the other protects",
             fix=Command("key generate", "AES", cluster=SAME_CLUSTER, options={"--for": "data", "--label": Blank("NEW")})
-            + ", for a second key; "
-            + Command("key set", Blank("KEY"), "decrypt=false", cluster=SAME_CLUSTER),
+            + ", for a second key; move the applications and their data to it; "
+            + Command("key set", Blank("KEY"), Blank("USE=false"), cluster=SAME_CLUSTER),
             basis="NIST SP 800-57 part 1, 5.2",
         ),
         Rule(

@@ -69,7 +69,10 @@ def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[
         users = sorted(report.shared)
         if len(users) > share_limit:
             return Broken(
-                f"is shared with {len(users)} users: {', '.join(users)}", _unshare(report), is_overshared=True
+                f"is shared with {len(users)} users: {', '.join(users)}",
+                _unshare(report),
+                is_overshared=True,
+                stops="the applications of that user can no longer use the key",
             )
         if _needs_approval(key, guarded):
             return _check_approvals(report)

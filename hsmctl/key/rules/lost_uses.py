@@ -1,0 +1,22 @@
+"""What stops working when a key loses a permission."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+_WHAT_STOPS: Mapping[tuple[str, bool | bytes], str] = {
+    ("decrypt", False): "data that was encrypted for this key can no longer be decrypted",
+    ("unwrap", False): "keys that were wrapped for this key can no longer be unwrapped",
+    ("encrypt", False): "applications can no longer encrypt with it",
+    ("wrap", False): "applications can no longer wrap keys with it",
+    ("sign", False): "applications can no longer sign with it",
+    ("verify", False): "applications can no longer verify with it",
+    ("derive", False): "applications can no longer derive keys from it",
+    ("extractable", False): "the key can no longer be exported or copied to another token",
+    ("wrap_with_trusted", True): "the key can no longer be exported or copied with an untrusted wrapping key",
+}
+
+
+def what_stops(settings: Mapping[str, bool | bytes]) -> str:
+    """What no longer works once a key gets these values; empty if they take nothing away."""
+    return ", and ".join(effect for (name, value), effect in _WHAT_STOPS.items() if settings.get(name) == value)
