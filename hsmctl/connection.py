@@ -634,11 +634,32 @@ class Connection:
         )
 
     def checking_source(self, cluster_id: str, user: str) -> Source | None:
-        """Where a sync check reads the password of one of its crypto users."""
+        """Where a listing of a cluster's keys reads the password of a crypto user; None if no setting says."""
+        context = self.context_of(cluster_id)
         entry = self._checking_entry(cluster_id)
-        if user.lower() == entry.user.lower():
+        if user.lower() == entry.user.lower() and entry.password:
             return entry.password
-        return self.context_of(cluster_id).passwords.get(user.lower())
+        tokens = [
+            token for token in context.tokens if (token.cluster, token.user.lower()) == (cluster_id, user.lower())
+        ]
+        stored = (token.password for token in tokens if is_stored(token.password))
+        return context.passwords.get(user.lower()) or next(stored, None)
+
+    def named_crypto_users(self, cluster_id: str) -> tuple[str, ...]:
+        """The crypto user that checks a cluster's keys and its `crypto_users`, in lower case."""
+        entry = self._checking_entry(cluster_id)
+        names = self.context_of(cluster_id).crypto_users
+        if entry.user and self.checking_source(cluster_id, entry.user):
+            names = (entry.user, *names)
+        return tuple(dict.fromkeys(map(str.lower, names)))
+
+    def user_login(self, cluster_id: str, user: str) -> Login:
+        """A crypto user that lists a cluster's keys; a password that no setting names is asked for."""
+        checking_user = self._checking_entry(cluster_id).user
+        if user == checking_user.lower():
+            user = checking_user  # a typed password is kept under the name as it is written
+        source = self.checking_source(cluster_id, user) or Source(SourceKind.PROMPT)
+        return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
 
     def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """The secret from its source, read once in a run; a typed one is asked for once for each cluster."""

@@ -39,3 +39,8 @@ class ReportedKey:
     """Approvals needed to use the key; None if HSMs disagree, or if this cloudhsm-cli does not print a number."""
     token: bool = True
     more: Mapping[str, object] = field(default_factory=dict)
+
+    @property
+    def owner(self) -> str:
+        """The crypto user that owns the key; empty if cloudhsm-cli does not say."""
+        return next(iter(self.owners), "")

@@ -78,6 +78,11 @@ class HsmUser:
         return "; ".join(trouble.words for trouble in self.troubles)
 
     @property
+    def may_own_keys(self) -> bool:
+        """Whether it is a crypto user, or may be one on some HSM."""
+        return self.role not in (Role.ADMIN, UNACTIVATED) and not self.role.startswith("internal")
+
+    @property
     def approves(self) -> bool:
         """Whether the user can approve: an admin whose registration is on every connected HSM."""
         return self.role == Role.ADMIN and self.quorum == ENABLED and self.coverage == FULL

@@ -209,9 +209,15 @@ class MemorySession:
 
     def keys(self, only: Mapping[str, str] | None = None) -> tuple[tuple[ReportedKey, ...], int | None]:
         wanted = (only or {}).items()
-        listed = ((key, {"key-reference": key.reference, **key.attributes}) for key in self._cluster.keys)
+        visible = filter(self._sees, self._cluster.keys)
+        listed = ((key, {"key-reference": key.reference, **key.attributes}) for key in visible)
         found = tuple(key for key, values in listed if all(values.get(k) == v for k, v in wanted))
         return found, len(found)
+
+    def _sees(self, key: ReportedKey) -> bool:
+        """A key whose owner is no user of the cluster belongs to whoever asks."""
+        has_owner = any(owner in users for owner in key.owners for users in self._cluster.users.values())
+        return not has_owner or key.object_class == "public-key" or self._user in (*key.owners, *key.shared)
 
     def reference_pem(self, reference: str) -> str:
         return f"a reference to {reference}\n"

@@ -1,0 +1,192 @@
+"""Lists the keys of a cluster through cloudhsm-cli, as every crypto user whose password is stored.
+
+A password that cannot be read, a locked user or a failed listing costs only that user's keys. No key is used.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, TimedOut
+from hsmctl.base.fanout import late, within
+from hsmctl.base.progress import PROGRESS
+from hsmctl.base.settings.hints import toml_hint
+from hsmctl.cluster.rules.count_gaps import latest, recent
+from hsmctl.connection import Service, is_stored
+from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
+from hsmctl.sync.recent_metrics import RecentMetrics
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
+from hsmctl.sync.second_listing import listed_again
+from hsmctl.token.login import Login
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+    from hsmctl.host.io.cli_session import CliSession
+
+T = TypeVar("T")
+
+_logger = logging.getLogger(__name__)
+_COUNT_SECONDS = 5.0
+"""How long a finished listing waits for AWS's count."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListingLogins:
+    """The crypto users that are to list a cluster's keys."""
+
+    logins: tuple[Login, ...]
+    left_out: KeyListing
+    """A listing without keys, which says why the other crypto users have no login."""
+
+
+class KeyListings(Service):
+    """The keys of whole clusters."""
+
+    def list(
+        self, cluster: Cluster, host: str | None = None, *, may_prompt: bool = False, deadline: float | None = None
+    ) -> KeyListing:
+        """List the keys through a client host, and compare their number with AWS's count.
+
+        Raises:
+            HsmctlError: no client host could list the cluster's users.
+        """
+        metrics = RecentMetrics(self.connection, [cluster])
+        metrics.read_ahead([KEY_METRIC])
+        with self.connection.console.open(cluster.cluster_id, host) as console:
+            logins = self.logins(cluster.cluster_id, console.users(), may_prompt=may_prompt)
+            listing = self.through(console, logins, deadline=deadline)
+        return replace(listing, counted_keys=self.counted_keys(cluster, metrics, deadline))
+
+    def logins(
+        self,
+        cluster_id: str,
+        users: Sequence[HsmUser],
+        *,
+        may_prompt: bool = False,
+        only: Collection[str] | None = None,
+    ) -> ListingLogins:
+        """Read the passwords of the crypto users among `users`, or `only` of some; the context's own user is first.
+
+        With `may_prompt`, the operator is asked for those of `user` and `crypto_users` that are not stored. No
+        password is read for a user whose login would fail.
+        """
+        named = self.connection.named_crypto_users(cluster_id)
+        owners = [user.name for user in users if user.may_own_keys]
+        logins = []
+        left_out = KeyListing()
+        for name in dict.fromkeys((*named, *owners)):
+            if skipped := self._skipped(cluster_id, name, is_named=name in named, may_prompt=may_prompt, only=only):
+                if name in owners:
+                    left_out = replace(left_out, unlisted=(*left_out.unlisted, skipped))
+                continue
+            try:
+                check_may_log_in(find(users, name), Role.CRYPTO_USER)
+            except (Conflict, Denied) as error:
+                if name in owners:
+                    left_out = left_out.with_error(name, error)
+                else:
+                    left_out = replace(left_out, errors={**left_out.errors, name: error})
+                continue
+            try:
+                logins.append(self.connection.user_login(cluster_id, name))
+            except Interrupted:
+                raise
+            except HsmctlError as error:
+                left_out = left_out.with_error(name, error, UnlistedReason.UNREADABLE_PASSWORD)
+        return ListingLogins(tuple(logins), left_out)
+
+    def ask_passwords(self, cluster_id: str) -> None:
+        """Ask for the passwords that are not stored, before a time limit starts; a listing reports what fails."""
+        for name in self.connection.named_crypto_users(cluster_id):
+            if not is_stored(self.connection.checking_source(cluster_id, name)):
+                try:
+                    self.connection.user_login(cluster_id, name)
+                except Interrupted:
+                    raise
+                except HsmctlError as error:
+                    _logger.info("the password of %s was not read: %s", name, error)
+
+    def through(
+        self,
+        console: CliConsole,
+        logins: ListingLogins,
+        *,
+        deadline: float | None = None,
+        after_listing: Callable[[CliSession], None] | None = None,
+    ) -> KeyListing:
+        """List the keys on an open console, without AWS's count. `after_listing` reads more in each user's session.
+
+        At the `deadline`, a monotonic time, the keys of the users that have finished are returned.
+        """
+        listing = logins.left_out
+        is_late = False
+        for login in logins.logins:
+            user = login.user.lower()
+            if is_late:
+                listing = listing.with_error(user, late(f"user {user}").error)
+                continue
+            PROGRESS.debug("listing the keys of %s", user)
+            add_keys = partial(self._with_keys_of, listing, console, login, after_listing)
+            try:
+                listing = self._in_time(add_keys, f"user {user}", deadline)
+            except HsmctlError as error:
+                listing = listing.with_error(user, error)
+            is_late = isinstance(listing.errors.get(user), TimedOut)
+        return listing
+
+    def counted_keys(
+        self, cluster: Cluster, metrics: RecentMetrics | None = None, deadline: float | None = None
+    ) -> int | None:
+        """AWS's count of token keys on the fullest HSM; None unless every ACTIVE HSM has a recent one."""
+        hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
+        read = partial((metrics or RecentMetrics(self.connection, [cluster])).samples, KEY_METRIC, hsm_ids)
+        until = self.clock.monotonic() + _COUNT_SECONDS
+        with suppress(HsmctlError):
+            counts = latest(recent(self._in_time(read, "CloudWatch", min(until, deadline or until)), self.clock.now()))
+            if counts and len(counts) == len(hsm_ids):
+                return max(counts.values())
+        return None
+
+    def _skipped(
+        self, cluster_id: str, name: str, *, is_named: bool, may_prompt: bool, only: Collection[str] | None
+    ) -> UnlistedUser | None:
+        """Why no login of this user is tried; None if one is."""
+        if only is not None and name not in map(str.lower, only):
+            return UnlistedUser(user=name, reason=UnlistedReason.NOT_ASKED, why="only other users were to be listed")
+        if name == KMS_USER and not is_named:
+            return UnlistedUser(user=name, reason=UnlistedReason.KMS, why="KMS manages its password")
+        if is_stored(self.connection.checking_source(cluster_id, name)) or (is_named and may_prompt):
+            return None
+        fix = toml_hint(f"store the password of {name}", f'passwords.{name} = {{ secretsmanager = "hsm/{name}" }}')
+        return UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why="its password is not stored", fix=fix)
+
+    def _with_keys_of(
+        self,
+        listing: KeyListing,
+        console: CliConsole,
+        login: Login,
+        after_listing: Callable[[CliSession], None] | None,
+    ) -> KeyListing:
+        user = login.user.lower()
+        try:
+            with console.login(login, Role.CRYPTO_USER) as session:
+                keys, total = listed_again(session, *session.keys(), self.connection)
+                listing = listing.with_keys(user, keys, max(0, (total or 0) - len(keys)))
+                if after_listing:
+                    after_listing(session)
+        except HsmctlError as error:
+            return listing.with_error(user, error)
+        return listing
+
+    def _in_time(self, work: Callable[[], T], what: str, deadline: float | None) -> T:
+        if deadline is None:
+            return work()
+        return within(work, what, clock=self.clock, deadline=deadline)

@@ -1,0 +1,64 @@
+"""The keys of a cluster, joined from what each of its crypto users lists."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyListing:
+    """The keys of a cluster, as far as hsmctl may see them. User names are in lower case."""
+
+    keys: tuple[ReportedKey, ...] = ()
+    """Each key once."""
+    listed_by: tuple[str, ...] = ()
+    """The crypto users that listed keys, in the order of their logins."""
+    lister: Mapping[str, str] = field(default_factory=dict)
+    """By reference, the first of these users that listed a key."""
+    unlisted: tuple[UnlistedUser, ...] = ()
+    """Every other crypto user of the cluster, and those whose listing lacks keys."""
+    errors: Mapping[str, HsmctlError] = field(default_factory=dict)
+    """What failed, by user; also for a user that the context names and the cluster does not have."""
+    missed_keys: int = 0
+    """How many keys the cluster announced to these users and did not list."""
+    counted_keys: int | None = None
+    """AWS's count of token keys on the fullest HSM; None if it is unknown."""
+
+    @property
+    def scope(self) -> KeyScope:
+        """What the listing covers."""
+        return KeyScope.of(sum(key.token for key in self.keys), self.listed_by, self.unlisted, self.counted_keys)
+
+    def with_keys(self, user: str, keys: Sequence[ReportedKey], missed_keys: int = 0) -> KeyListing:
+        """The listing with the keys of one more user. A public key may show its owner only to that owner."""
+        by_reference = {key.reference: key for key in self.keys}
+        lister = dict(self.lister)
+        for key in keys:
+            lister.setdefault(key.reference, user)
+            if key.reference not in by_reference or not by_reference[key.reference].owners:
+                by_reference[key.reference] = key
+        unlisted = self.unlisted
+        if missed_keys:
+            why = f"only {len(keys):,} of {len(keys) + missed_keys:,} keys were listed"
+            unlisted += (UnlistedUser(user=user, reason=UnlistedReason.PARTLY_LISTED, why=why, fix="try again"),)
+        return replace(
+            self,
+            keys=tuple(by_reference.values()),
+            listed_by=(*self.listed_by, user),
+            lister=lister,
+            unlisted=unlisted,
+            missed_keys=self.missed_keys + missed_keys,
+        )
+
+    def with_error(self, user: str, error: HsmctlError, reason: UnlistedReason = UnlistedReason.FAILED) -> KeyListing:
+        """The listing with a failure. It leaves the user out, unless the keys were listed before it."""
+        unlisted = self.unlisted
+        if user not in self.listed_by:
+            why = str(error).removeprefix(f"user {user}: ")
+            unlisted += (UnlistedUser(user=user, reason=reason, why=why, fix=error.hint),)
+        return replace(self, unlisted=unlisted, errors={**self.errors, user: error})

@@ -1,0 +1,141 @@
+"""Which of a cluster's keys a result covers. A crypto user sees only its own keys, shared keys and public keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from hsmctl.base.text_format import counted, printable
+
+_MOST_NAMED = 5
+"""The most users that a sentence names."""
+
+
+class UnlistedReason(StrEnum):
+    """Why the keys of a crypto user were not listed; scripts read these words."""
+
+    NO_PASSWORD = "no-password"  # noqa: S105
+    KMS = "kms"
+    """KMS changes the password of its user, so a login could lock it."""
+    NOT_ASKED = "not-asked"
+    """The command was to list other users only."""
+    UNREADABLE_PASSWORD = "unreadable-password"  # noqa: S105
+    FAILED = "failed"
+    """The login or the listing failed."""
+    PARTLY_LISTED = "partly-listed"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnlistedUser:
+    """A crypto user of the cluster whose keys were not listed, or not all of them."""
+
+    user: str
+    reason: UnlistedReason
+    why: str
+    fix: str = ""
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether hsmctl has tried to list the keys."""
+        return self.reason not in (UnlistedReason.NO_PASSWORD, UnlistedReason.KMS, UnlistedReason.NOT_ASKED)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyScope:
+    """Whose keys a result covers, and whose it leaves out."""
+
+    complete: bool
+    """Whether it covers every key: all crypto users were listed, or AWS counts no key beyond those listed."""
+    listed_keys: int
+    unseen_keys: int | None
+    """How many more token keys AWS counts on the fullest HSM; null if unknown."""
+    listed_by: tuple[str, ...]
+    """The crypto users that listed keys."""
+    unlisted: tuple[UnlistedUser, ...] | None
+    """The other crypto users of the cluster; null if its users could not be read."""
+
+    @classmethod
+    def of(
+        cls,
+        listed_keys: int,
+        listed_by: Sequence[str],
+        unlisted: Iterable[UnlistedUser] | None,
+        counted_keys: int | None,
+    ) -> KeyScope:
+        """The scope of a listing, given AWS's count. A count below the listing is outdated, and shows nothing."""
+        unseen_keys = None
+        if counted_keys is not None and counted_keys >= listed_keys:
+            unseen_keys = counted_keys - listed_keys
+        if unlisted is not None:
+            unlisted = tuple(sorted(unlisted, key=lambda other: other.user))
+        is_partial = any(other.reason is UnlistedReason.PARTLY_LISTED for other in unlisted or ())
+        return cls(
+            complete=unlisted == () or (unseen_keys == 0 and not is_partial),
+            listed_keys=listed_keys,
+            unseen_keys=unseen_keys,
+            listed_by=tuple(listed_by),
+            unlisted=unlisted,
+        )
+
+    @property
+    def unlisted_users(self) -> tuple[str, ...]:
+        """The names of the users in `unlisted`."""
+        return tuple(other.user for other in self.unlisted or ())
+
+    @property
+    def keys(self) -> str:
+        """The keys that are covered: `all 412 keys of 3 crypto users`, `380 of 412 keys` or `380 keys of billing`."""
+        owners = ""
+        if len(self.listed_by) > 1:
+            owners = f" of {len(self.listed_by)} crypto users"
+        elif self.listed_by:
+            owners = f" of {printable(self.listed_by[0])}"
+        if self.complete and self.listed_keys > 1:
+            return f"all {counted(self.listed_keys, 'key')}{owners}"
+        if self.unseen_keys and not self.complete:
+            return f"{self.listed_keys:,} of {counted(self.listed_keys + self.unseen_keys, 'key')}"
+        return counted(self.listed_keys, "key") + owners
+
+    def others(self, fate: str = "not listed") -> str:
+        """A sentence about the keys that are left out, which were `fate`; empty if there are none."""
+        if self.complete:
+            return ""
+        owners = _names(self.unlisted_users, "or") or "other crypto users"
+        if self.unseen_keys == 1:
+            return f"The other one, of {owners}, was {fate}."
+        if self.unseen_keys:
+            return f"The {self.unseen_keys:,} others, of {owners}, were {fate}."
+        if self.unlisted is None:
+            return f"Any keys of other crypto users were {fate}."
+        if any(other.reason is UnlistedReason.PARTLY_LISTED for other in self.unlisted):
+            return f"Further keys of {owners} were {fate}."
+        return f"The keys of {_names(self.unlisted_users, 'and')} were {fate}."
+
+    @property
+    def line(self) -> str:
+        """The one line that says what a result covers."""
+        return f"Covers {self.keys}. {self.others()}".rstrip()
+
+    @property
+    def failures(self) -> tuple[str, ...]:
+        """A line for each user whose keys hsmctl has tried to list."""
+        return tuple(f"{other.user}: {other.why}" for other in self.unlisted or () if other.has_failed)
+
+    @property
+    def fix(self) -> str:
+        """The next step to cover more keys; a failure comes before a password that is not stored."""
+        if self.complete:
+            return ""
+        failures_first = sorted(self.unlisted or (), key=lambda other: not other.has_failed)
+        return next((other.fix for other in failures_first if other.fix), "")
+
+
+def _names(users: Sequence[str], conjunction: str) -> str:
+    """`ann, bob or cy`; of many users only the first are named."""
+    names = [printable(user) for user in users]
+    if len(names) > _MOST_NAMED:
+        names[_MOST_NAMED - 1 :] = [f"{len(names) - _MOST_NAMED + 1:,} more users"]
+    if len(names) < 2:
+        return "".join(names)
+    return f"{', '.join(names[:-1])} {conjunction} {names[-1]}"
