@@ -15,6 +15,7 @@ from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.observation import Finding, Topic
 from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
@@ -66,7 +67,7 @@ class Rechecks(Service):
             levels = frozenset(EvidenceLevel)
             deadline = self.clock.monotonic() + _SECONDS
             if Topic.CHECK in to_check and may_log_in:
-                self.use(EvidenceChecks).check_and_record(cluster, levels, deadline=deadline)
+                self.use(SyncChecks).check_cluster(cluster, levels, deadline=deadline)
             elif to_check & {Topic.USERS, Topic.POLICIES, *_WITH_LOGIN}:
                 if not (may_log_in and to_check & _WITH_LOGIN):
                     levels -= {EvidenceLevel.LOGIN}

@@ -42,7 +42,7 @@ from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, left_out_warning
 from hsmctl.initialization.up_resumption import UpResumption, switch_reason
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
@@ -261,7 +261,7 @@ class UpSteps(Service):
         if not lists_keys:
             levels = frozenset({EvidenceLevel.HOST})
         absent = self._absent_users(cluster, host)
-        report = self.use(EvidenceChecks).check_and_record(cluster, levels, host, absent_users=absent)
+        report = self.use(SyncChecks).check_cluster(cluster, levels, host, absent_users=absent)
         findings: dict[str, str] = {"sync_check": report.verdict}
         if absent:
             findings[USERS_ABSENT] = absent_users_warning(self.connection.context_of(cluster), cluster, absent)

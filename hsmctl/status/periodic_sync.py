@@ -12,7 +12,7 @@ from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.connection import Connection, Service, is_stored
 from hsmctl.state.recall import recall
 from hsmctl.status.rules.key_check import needs_key_check
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 CHECK_SECONDS = 180.0
@@ -80,4 +80,4 @@ class PeriodicSyncChecks(Service):
             if not is_stored(password):
                 raise UsageError(f"the password of {user} is not stored", "an exporter cannot ask for it")
         deadline = self.clock.monotonic() + CHECK_SECONDS
-        self.use(EvidenceChecks).check_and_record(cluster, frozenset(EvidenceLevel), deadline=deadline)
+        self.use(SyncChecks).check_cluster(cluster, frozenset(EvidenceLevel), deadline=deadline)

@@ -1,18 +1,62 @@
-"""What a plain `sync check` reads in a context: the cluster's own evidence, the context's tokens, or both.
+"""What a sync check reads: the cluster's own evidence, HSMs or tokens one by one, or both.
 
 To PKCS#11 a whole cluster is one token, so a token says nothing about single HSMs and never replaces the evidence.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from dataclasses import dataclass
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token, names_aws
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.request import EACH_HSM, LAB_NODE, SyncRequest
 from hsmctl.token.replicas import cluster_tokens, no_entry, no_token_error
+
+_LEAVE_OUT = "leave out --replica, --deep, --require, --min-copies and the baseline options"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Sources:
+    """What one check reads."""
+
+    levels: frozenset[EvidenceLevel] = frozenset()
+    """The evidence of the cluster; none if only replicas are compared."""
+    each_hsm: bool = False
+    """Whether the HSMs are read one by one through a client host; the evidence is read only if that fails."""
+    compares: bool = False
+    """Whether HSMs or tokens are compared over PKCS#11."""
+    all_tokens: bool = False
+    """Whether those are all tokens of the context."""
+
+
+def choose_sources(context: Context, request: SyncRequest, cluster_id: str | None) -> Sources:
+    """The sources of a check. A lab is checked as a real cluster is, unless its HSMs are asked for.
+
+    Raises:
+        UsageError: the options do not fit together.
+    """
+    via = request.via
+    if via == EACH_HSM:
+        if request.reads_tokens:
+            raise UsageError("--via each-hsm", "it only compares the key listings of one cluster", _LEAVE_OUT)
+        return Sources(levels=frozenset(EvidenceLevel), each_hsm=True)
+    if via == LAB_NODE and not context.conveniences.hsms_are_tokens:
+        raise UsageError("--via lab-node", "only the lab's HSMs can be read individually", "--via login")
+    if via and via != LAB_NODE:
+        if request.reads_tokens:
+            raise UsageError(f"--via {via}", "the HSMs of a real cluster cannot be read individually", _LEAVE_OUT)
+        all_levels = list(EvidenceLevel)
+        return Sources(levels=frozenset(all_levels[: all_levels.index(EvidenceLevel(via)) + 1]))
+    has_several_tokens = _compares_tokens(context, cluster_id)
+    all_tokens = has_several_tokens and not (request.names or context.conveniences.hsms_are_tokens)
+    if via or request.reads_tokens or not has_evidence(context, cluster_id):
+        return Sources(compares=True, all_tokens=all_tokens)
+    if has_several_tokens:
+        return Sources(levels=plain_levels(context), compares=True, all_tokens=all_tokens)
+    return Sources(levels=frozenset(EvidenceLevel) if request.client else plain_levels(context))
 
 
 def has_evidence(context: Context, cluster_id: str | None) -> bool:
@@ -36,7 +80,7 @@ def plain_levels(context: Context) -> frozenset[EvidenceLevel]:
     return frozenset({EvidenceLevel.CONTROL})
 
 
-def compares_tokens(context: Context, cluster_id: str | None) -> bool:
+def _compares_tokens(context: Context, cluster_id: str | None) -> bool:
     """Whether the context has several tokens to compare, unless they all belong to other clusters than the named."""
     if len(context.tokens) < 2:
         return False
@@ -47,12 +91,3 @@ def check_has_token(context: Context, cluster_id: str) -> None:
     """Refuse a check of a cluster that would read only tokens, none of which is the cluster's."""
     if not (context.conveniences.hsms_are_tokens or cluster_tokens(context, cluster_id)):
         raise no_token_error(context, cluster_id, no_entry(cluster_id))
-
-
-def joined_exit(comparison: ExitCode, evidence: Sequence[ExitCode]) -> ExitCode:
-    """The exit code of a comparison of tokens together with the checks of their clusters."""
-    if ExitCode.NO in evidence:
-        return ExitCode.NO
-    if comparison is ExitCode.OK and any(code is not ExitCode.OK for code in evidence):
-        return ExitCode.PARTIAL
-    return comparison

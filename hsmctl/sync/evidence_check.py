@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster, HsmState
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.clients import has_client_host
@@ -31,10 +31,8 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Sighting
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
-from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import (
-    COPYING,
     KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
@@ -54,7 +52,6 @@ from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.rules.situation import Situation, earlier_actions
 from hsmctl.sync.second_listing import listed_again
 from hsmctl.token.login import Login
-from hsmctl.token.rules.key import Identity, ObjectClass
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -81,24 +78,6 @@ _Logins = Callable[[], Sequence[Login]]
 class EvidenceChecks(Service):
     """Checks clusters whose HSMs cannot be read one by one."""
 
-    def check_and_record(
-        self,
-        cluster: Cluster,
-        levels: frozenset[EvidenceLevel],
-        host: str | None = None,
-        deadline: float | None = None,
-        *,
-        absent_users: Collection[str] = (),
-    ) -> CoverageReport:
-        """Check a cluster as `check` does, and record the verdict for `status` and `sync history`."""
-        report = self.check(cluster, levels, host, deadline, every_user=True, absent_users=absent_users, recorded=True)
-        now = report.observation.at if report.observation else self.clock.now()
-        try:
-            self.connection.history.record(_past(report, now), frozenset())
-        except (Unreachable, Conflict) as error:
-            _logger.warning("the check was not recorded in the history: %s", error)
-        return report
-
     def check(
         self,
         cluster: Cluster,
@@ -109,21 +88,38 @@ class EvidenceChecks(Service):
         *,
         every_user: bool = False,
         absent_users: Collection[str] = (),
-        recorded: bool = False,
     ) -> CoverageReport:
-        """Check a cluster with these levels of evidence.
+        """Judge a cluster as `read` does, and store what a client host has shown. It does not count as a sync check."""
+        if levels == {EvidenceLevel.CONTROL}:
+            return self.read(cluster, levels, Memory(), host, deadline, metrics)
+        began = self.clock.now()
+        memory = self.recall(cluster)
+        report = self.read(
+            cluster, levels, memory, host, deadline, metrics, every_user=every_user, absent_users=absent_users
+        )
+        return self.observe(cluster, report, memory, began, deadline)
+
+    def read(
+        self,
+        cluster: Cluster,
+        levels: frozenset[EvidenceLevel],
+        memory: Memory,
+        host: str | None = None,
+        deadline: float | None = None,
+        metrics: RecentMetrics | None = None,
+        *,
+        every_user: bool = False,
+        absent_users: Collection[str] = (),
+    ) -> CoverageReport:
+        """Read these levels of evidence and judge them.
 
         With a `deadline`, a monotonic time, AWS and the client host are read at the same time. If one of them is late,
         the report uses the other. Checks of several clusters can share their `metrics`. With `every_user`, the keys of
-        the context's further crypto users are listed too, unless they are known to be `absent_users`. A check that is
-        `recorded` also stores its verdict, and reports the keys and users that have vanished.
+        the context's further crypto users are listed too, unless they are known to be `absent_users`.
 
         Raises:
             Unreachable: nothing answered by the deadline.
         """
-        began = self.clock.now()
-        is_stored = recorded or levels != {EvidenceLevel.CONTROL}
-        memory = self.recall(cluster) if is_stored else Memory()
         description = ClusterEvidence(
             cluster_id=cluster.cluster_id,
             active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),
@@ -156,25 +152,35 @@ class EvidenceChecks(Service):
         report = judge(replace(evidence, at=self.clock.now()))
         if report.problems:
             report = judge(self._with_past(report, memory, levels, deadline))
-        if not is_stored:
-            return report
-        return self.observe(cluster, report, memory, began, deadline, recorded=recorded)
+        return report
 
     def recall(self, cluster: Cluster) -> Memory:
         """What is remembered before a look begins; the look can close only these problems."""
         return recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
 
     def observe(
+        self, cluster: Cluster, report: CoverageReport, memory: Memory, began: datetime, deadline: float | None = None
+    ) -> CoverageReport:
+        """Store what a look has seen, and return its report with what earlier looks add."""
+        report = self.with_observation(cluster, report, memory, began, deadline)
+        if report.observation:
+            remember(self.connection.history, cluster.cluster_id, memory, [report.observation])
+        return self.with_steps(cluster, report, memory)
+
+    def with_observation(
         self,
         cluster: Cluster,
         report: CoverageReport,
         memory: Memory,
         began: datetime,
-        deadline: float | None = None,
+        deadline: float | None,
         *,
-        recorded: bool = False,
+        is_sync_check: bool = False,
     ) -> CoverageReport:
-        """Store what a look has seen, and return its report with what earlier looks add."""
+        """The report with what earlier looks add, and with what is to be stored of it.
+
+        A sync check also reports the keys and users that have vanished, and its verdict is stored.
+        """
         now = self.clock.now()
         problems = open_problems(memory.observations, cluster, now)
         report = replace(report, findings=with_earlier_looks(report.findings, problems, cluster, now))
@@ -184,13 +190,12 @@ class EvidenceChecks(Service):
             follows=memory.position,
             position=memory.position + timedelta.resolution,
         )
-        if recorded:
+        if is_sync_check:
             if vanished := self.vanished(cluster, (*memory.observations, observation), deadline):
                 report = judge(report.evidence, vanished)
                 report = replace(report, findings=with_earlier_looks(report.findings, problems, cluster, now))
             observation = as_sync_check(observation, report)
-        remember(self.connection.history, cluster.cluster_id, memory, [observation])
-        return self._with_steps(cluster, replace(report, observation=observation), memory)
+        return replace(report, observation=observation)
 
     def with_deletions(
         self, cluster_id: str, observation: Observation, problems: Sequence[OpenProblem], deadline: float | None
@@ -245,7 +250,7 @@ class EvidenceChecks(Service):
         evidence = replace(evidence, ages=key_ages(evidence, memory, {**recent_logs, **evidence.logs}))
         return replace(evidence, listed_at=listed_at(evidence, memory))
 
-    def _with_steps(self, cluster: Cluster, report: CoverageReport, memory: Memory) -> CoverageReport:
+    def with_steps(self, cluster: Cluster, report: CoverageReport, memory: Memory) -> CoverageReport:
         """The report with the steps of its findings. A hold or journal that cannot be read counts as empty."""
         if not report.findings:
             return report
@@ -457,22 +462,6 @@ def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[Clu
         else:
             evidence = replace(part, counts=evidence.counts, series=evidence.series, failures=failures, hints=hints)
     return evidence
-
-
-def _past(report: CoverageReport, at: datetime) -> PastCheck:
-    """The history entry of a check; it names the worst finding, and the keys that are being copied."""
-    new_keys = (finding.name for finding in report.findings if finding.cause == COPYING)
-    identities = (Identity(ObjectClass.OTHER, b"", name.encode(errors="replace")) for name in new_keys)
-    return PastCheck(
-        at=at,
-        scope=report.evidence.cluster_id,
-        verdict=report.verdict,
-        says=report.summary,
-        exit=report.exit_code,
-        keys=len(report.evidence.keys or ()),
-        replicas=(),
-        troubles=tuple(PastProblem(identity=identity, replica="", cell=Cell.HEALING) for identity in identities),
-    )
 
 
 def _seems_silent(evidence: ClusterEvidence) -> bool:

@@ -24,6 +24,7 @@ from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Finding, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
@@ -200,7 +201,9 @@ class _Search:
             if Topic.USERS in topics and evidence.users is not None:
                 self._users_by_hsm = checks.users(self._cluster, seconds=_SECONDS)
             if Topic.KEYS in topics and not self._obstacle:
-                checks.check(self._cluster, seconds=_SECONDS, absent_users=self._typed_users)
+                self._service.use(SyncChecks).read_each_hsm(
+                    self._cluster, seconds=_SECONDS, absent_users=self._typed_users
+                )
         except HsmctlError as error:
             self._obstacle = joined(": ", (str(error), error.hint))
 

@@ -22,14 +22,12 @@ from hsmctl.base.settings.hints import toml_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
-from hsmctl.state.recall import recall_if_readable
-from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_coverage import KeyCoverage
-from hsmctl.sync.rules.history import past, scope
-from hsmctl.sync.rules.replicas.comparison import Report, compare
+from hsmctl.sync.rules.history import scope
+from hsmctl.sync.rules.replicas.comparison import Report, compare, only_cluster
 from hsmctl.sync.rules.replicas.comparison_findings import ListedKeys, listed_by_name, observe_hsms, observe_tokens
 from hsmctl.sync.rules.replicas.confirmation import (
     KeyOnReplica,
@@ -127,6 +125,7 @@ class ReplicaChecks(Service):
     def check(
         self,
         replicas: Sequence[Replica],
+        memory: Memory,
         *,
         seconds: float,
         nonce: bytes | None = None,
@@ -139,9 +138,6 @@ class ReplicaChecks(Service):
         Without `every_hsm`, the replicas may be only some HSMs of their cluster.
         """
         logins = self.logins(replicas)
-        memory = Memory()
-        if cluster_id := _only_cluster(replicas):
-            memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
         began = self.clock.monotonic()
         deadline = began + seconds
         run = _Check(self, replicas, logins, deadline, nonce)
@@ -157,10 +153,9 @@ class ReplicaChecks(Service):
         report = self.with_new_keys(standing(run.report(), seen_twice), memory, {})
         users = [login.user for login in logins.values()][:1]
         listed = None
-        if cluster_id and users and all(replica.is_single_hsm for replica in replicas):
+        if only_cluster(replicas) and users and all(replica.is_single_hsm for replica in replicas):
             listed = listed_by_name(report, users[0])
-        self.record(report, memory, listed, users, deadline, every_hsm=every_hsm)
-        return report
+        return self.with_observation(report, memory, listed, users, deadline, every_hsm=every_hsm)
 
     def with_new_keys(self, report: Report, memory: Memory, made_at: Mapping[Identity, datetime]) -> Report:
         """Mark new keys as healing. Without a history no key counts as new.
@@ -179,7 +174,7 @@ class ReplicaChecks(Service):
         new_keys = {identity: time for identity, time in new_keys.items() if str(identity) not in reported}
         return with_new_keys(report, new_keys, self.clock.now(), SETTLED)
 
-    def record(
+    def with_observation(
         self,
         report: Report,
         memory: Memory,
@@ -188,23 +183,18 @@ class ReplicaChecks(Service):
         deadline: float,
         *,
         every_hsm: bool,
-    ) -> None:
-        """Record a check that began with this memory; `listed` has the keys if single HSMs were read."""
-        if len(report.unreadable) == len(report.readings):
-            return
+    ) -> Report:
+        """The report with what is to be stored of it; `listed` has the keys if single HSMs were read."""
+        cluster_id = only_cluster(reading.replica for reading in report.readings)
+        if not cluster_id or len(report.unreadable) == len(report.readings):
+            return report
         now = self.clock.now()
-        if cluster_id := _only_cluster([reading.replica for reading in report.readings]):
-            if listed is None:
-                observation = observe_tokens(report, now)
-            else:
-                problems = unclosed(memory.observations)
-                observation = observe_hsms(report, listed, users, problems, now, every_hsm=every_hsm)
-                observation = self.use(EvidenceChecks).with_deletions(cluster_id, observation, problems, deadline)
-            remember(self.connection.history, cluster_id, memory, [observation])
-        try:
-            self.connection.history.record(past(report, now), frozenset(row.identity for row in report.rows))
-        except (Unreachable, Conflict) as error:
-            _logger.warning("the check was not recorded in the history: %s", error)
+        if listed is None:
+            return replace(report, observation=observe_tokens(report, now))
+        problems = unclosed(memory.observations)
+        observation = observe_hsms(report, listed, users, problems, now, every_hsm=every_hsm)
+        observation = self.use(EvidenceChecks).with_deletions(cluster_id, observation, problems, deadline)
+        return replace(report, observation=observation)
 
     def _new_keys(self, report: Report, made_at: Mapping[Identity, datetime]) -> Mapping[Identity, datetime]:
         """The time before which each key did not exist, unless a replica that lacks it has had it."""
@@ -240,12 +230,6 @@ class ReplicaChecks(Service):
                 "set a longer --timeout",
             )
         return refused(token.prove(nonce, allowed, USES_PER_SECOND), reasons)
-
-
-def _only_cluster(replicas: Sequence[Replica]) -> str:
-    """The cluster to which all replicas belong; else empty."""
-    cluster_ids = {replica.cluster_id for replica in replicas}
-    return cluster_ids.pop() if len(cluster_ids) == 1 else ""
 
 
 def _verifier() -> SignatureVerifier:

@@ -22,8 +22,7 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import HsmUser
-from hsmctl.state.remember import remember
-from hsmctl.state.rules.observation import Memory, Observation, Scope
+from hsmctl.state.rules.observation import Memory
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
@@ -34,7 +33,6 @@ from hsmctl.sync.rules.replicas.comparison_findings import ListedKey, ListedKeys
 from hsmctl.sync.rules.replicas.confirmation import differing_replicas
 from hsmctl.sync.rules.replicas.hsm_listings import Listing, as_key, contradiction, keys_of, steady, with_unknown_keys
 from hsmctl.sync.rules.sightings import seen_key
-from hsmctl.sync.rules.situation import READING_FAILED
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
@@ -54,38 +52,35 @@ _USE_LOGIN = "if this happens again, this client cannot read HSMs individually; 
 class ReplicaCliChecks(Service):
     """Compares the keys of a cluster's HSMs, as a check of replicas does."""
 
+    def logins(self, cluster: Cluster, absent_users: Collection[str]) -> Sequence[Login]:
+        """The crypto users whose keys are compared.
+
+        Raises:
+            UsageError: the context has none.
+        """
+        login = self.connection.checking_login(cluster)
+        if login is None:
+            raise UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
+        return (login, *self.connection.further_logins(cluster, without=absent_users))
+
     def check(
-        self, cluster: Cluster, host: str | None = None, *, seconds: float, absent_users: Collection[str] = ()
+        self, cluster: Cluster, host: str | None, logins: Sequence[Login], memory: Memory, deadline: float
     ) -> Report:
         """Read every ACTIVE HSM, and those that differ once more. Keys that come or go meanwhile are left out.
 
         Raises:
             HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
         """
-        login = self.connection.checking_login(cluster)
-        if login is None:
-            raise UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
-        logins = (login, *self.connection.further_logins(cluster, without=absent_users))
-        deadline = self.clock.monotonic() + seconds
-        memory = self.use(EvidenceChecks).recall(cluster)
-        try:
-            report, made_at, listed = within(
-                lambda: self._read(cluster, host, logins, memory, deadline),
-                "the client host",
-                clock=self.clock,
-                deadline=deadline + 1,
-            )
-        except HsmctlError as error:
-            failure = Observation(
-                at=self.clock.now(), scope=Scope(), details={READING_FAILED: str(error)}, is_private=True
-            )
-            remember(self.connection.history, cluster.cluster_id, memory, [failure])
-            raise
+        report, made_at, listed = within(
+            lambda: self._read(cluster, host, logins, memory, deadline),
+            "the client host",
+            clock=self.clock,
+            deadline=deadline + 1,
+        )
         checks = self.use(ReplicaChecks)
         report = replace(checks.with_new_keys(report, memory, made_at), scope=report.scope)
         degraded = [hsm for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED and not hsm.creation_failed]
-        checks.record(report, memory, listed, report.scope.users, deadline, every_hsm=not degraded)
-        return report
+        return checks.with_observation(report, memory, listed, report.scope.users, deadline, every_hsm=not degraded)
 
     def users(self, cluster: Cluster, *, seconds: float) -> Mapping[str, Sequence[HsmUser]]:
         """The users of each ACTIVE HSM; raises as `check` does."""

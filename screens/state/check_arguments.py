@@ -9,8 +9,8 @@ from hsmctl.screens.state.sync_check import CheckOptions
 
 from hsmctl.base.errors import UsageError
 from hsmctl.connection import Connection
-from hsmctl.sync.commands.evidence_report import EvidenceOptions, levels
-from hsmctl.sync.commands.replica_run import deep_nonce
+from hsmctl.sync.check_sources import choose_sources
+from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.sync import check_sync
 
 _ACCEPTED_OPTIONS = ("cluster", "via", "client", "deadline", "deep", "yes")
@@ -35,21 +35,13 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
     if deep and not (connection.context.conveniences.hsms_are_tokens or connection.context.tokens):
         raise UsageError("--deep", "the HSMs of a real cluster cannot be read one by one", ":check --via login")
     deadline_typed = parsed.get_parameter_source("deadline") is click.core.ParameterSource.COMMANDLINE
-    evidence_levels = levels(connection.context, EvidenceOptions(via=via, replicas=deep), None)
-    seconds = None
-    if deadline_typed:
-        seconds = parsed.params["deadline"]
-    nonce = None
-    if deep:
-        nonce = deep_nonce(connection, "sync check", yes=parsed.params["yes"])
-    return parsed.params["cluster"] or "", CheckOptions(
-        levels=evidence_levels,
-        plain=via is None and not deep,
-        each_hsm=via == "each-hsm",
-        client=client,
-        seconds=seconds,
-        nonce=nonce,
+    seconds = parsed.params["deadline"] if deadline_typed else None
+    options = CheckOptions(
+        via=via, client=client, reads_tokens=deep, deep=deep, confirmed=parsed.params["yes"], seconds=seconds
     )
+    choose_sources(connection.context, options, None)
+    connection.use(SyncChecks).nonce(options)
+    return parsed.params["cluster"] or "", options
 
 
 def token_check_options(line: str, connection: Connection) -> CheckOptions | None:

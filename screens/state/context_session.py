@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from asyncio import Lock
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
@@ -20,9 +20,8 @@ from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.fleet_state import FleetState
 
-from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.conveniences import Conveniences
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.tokens import has_only_tokens
@@ -43,7 +42,6 @@ if TYPE_CHECKING:
     from hsmctl.state.rules.observation import Memory
     from hsmctl.status.rules.status import ClusterStatus
     from hsmctl.status.rules.unfinished import UnfinishedWork
-    from hsmctl.token.rules.replica import Replica
 
 STATUS_SECONDS = 20.0
 """Time limit for the status sources; those that have not answered count as unknown."""
@@ -325,15 +323,18 @@ class ContextSession:
             await self.check(self.fleet.cluster(cluster.cluster_id) or cluster)
 
     async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
+        from hsmctl.screens.state.run_sync_check import run_check
+        from hsmctl.screens.state.sync_check import CheckOptions
+
         check = self.fleet.check(cluster)
         usual_options = check.options
         if options:
-            check = replace(check, options=replace(options, nonce=None))  # later checks must not use the keys
+            check = replace(check, options=replace(options, deep=False))  # later checks must not use the keys
         check = replace(check, running=True)
         self._read_in[cluster.cluster_id] = self.epoch
         self._set_check(cluster, check)
         try:
-            async for latest in self._checked(cluster, check, options or check.options):
+            async for latest in run_check(self.connection, cluster, check, options or check.options or CheckOptions()):
                 check = latest
                 if check.coverage or check.through_host:
                     check = replace(check, memory=await self._take_stored(cluster))
@@ -352,19 +353,19 @@ class ContextSession:
 
     async def check_tokens(self, options: CheckOptions | None = None) -> None:
         """Compare the context's tokens with each other; results are published as they arrive."""
-        from hsmctl.screens.state.run_sync_check import check_replicas
+        from hsmctl.screens.state.run_sync_check import run_check
+        from hsmctl.screens.state.sync_check import CheckOptions
 
         if options is None and self.fleet.check(None).running:
             return
         async with self._checking_tokens:
             check = replace(self.fleet.check(None), running=True)
-            nonce = None
             if options:
-                nonce = options.nonce
-                check = replace(check, options=replace(options, nonce=None))  # later checks must not use the keys
+                check = replace(check, options=replace(options, deep=False))  # later checks must not use the keys
             self._set_fleet(self.fleet._replace(token_check=check))
+            request = replace(options or check.options or CheckOptions(), reads_tokens=True)
             try:
-                async for latest in check_replicas(self.connection, self.connection.token_replicas(), check, nonce):
+                async for latest in run_check(self.connection, None, check, request):
                     check = latest
                     self._set_fleet(self.fleet._replace(token_check=check))
                 check = replace(check, error=None)
@@ -373,29 +374,6 @@ class ContextSession:
             finally:
                 check = replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
                 self._set_fleet(self.fleet._replace(token_check=check))
-
-    async def _checked(
-        self, cluster: Cluster, check: SyncCheck, options: CheckOptions | None
-    ) -> AsyncIterator[SyncCheck]:
-        from hsmctl.screens.state.run_coverage_check import check_cluster, with_evidence
-        from hsmctl.screens.state.run_sync_check import check_replicas
-        from hsmctl.screens.state.sync_check import CheckOptions
-
-        from hsmctl.sync.check_sources import check_has_token, compares_tokens
-
-        options = options or CheckOptions(plain=True)
-        wants_evidence = options.plain and self.by_coverage(cluster)
-        compares = compares_tokens(self.connection.context, cluster.cluster_id)
-        if options.levels or options.each_hsm or (wants_evidence and not compares):
-            yield await check_cluster(self.connection, cluster, check)
-            return
-        if not wants_evidence:
-            check_has_token(self.connection.context, cluster.cluster_id)
-        latest = check
-        async for latest in check_replicas(self.connection, self._replicas(cluster), check, options.nonce):
-            yield latest
-        if wants_evidence:
-            yield await with_evidence(self.connection, cluster, latest)
 
     async def apply(self, plan: Plan, playbook: Playbook) -> RunningChange:
         """Apply a plan, publish its progress, and return the result."""
@@ -465,24 +443,6 @@ class ContextSession:
         began = clock.monotonic()
         clusters = account.clusters()
         return number, account.region, clusters, (clock.monotonic() - began) / (1 + len(clusters) // _CLUSTERS_PER_PAGE)
-
-    def _replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
-        """Return the replicas of the cluster.
-
-        Raises:
-            Conflict: there are none.
-            UsageError: the context does not name any.
-        """
-        from hsmctl.sync.check_sources import compares_tokens
-
-        if not self.conveniences.hsms_are_tokens and compares_tokens(self.connection.context, cluster.cluster_id):
-            return self.connection.token_replicas()
-        replicas = self.connection.replicas(cluster)
-        if not replicas:
-            raise Conflict(
-                "the keys cannot be read", "the cluster has no ACTIVE HSM", Command("hsm list", cluster=SAME_CLUSTER)
-            )
-        return replicas
 
     def _is_due(self, cluster: Cluster) -> bool:
         check = self.fleet.check(cluster)

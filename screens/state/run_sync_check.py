@@ -1,4 +1,4 @@
-"""Check a cluster's replicas and show results as they arrive.
+"""Run a sync check and show its results as they arrive.
 
 Imported when the first cluster is checked. A difference that one reading shows for the first time counts as changing
 until the check has asked again; known differences stay until a reading shows otherwise.
@@ -16,16 +16,17 @@ from time import monotonic
 
 from hsmctl.screens.state.background_threads import call, stream_calls
 from hsmctl.screens.state.check_summary import CheckSummary, summarize
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.checks import KnownTarget, Progress, SyncChecks
 from hsmctl.sync.rules.history import scope
 from hsmctl.sync.rules.replicas.comparison import Report, compare
 from hsmctl.sync.rules.replicas.confirmation import differing_copies, standing
-from hsmctl.sync.rules.time_limits import comparison_seconds
+from hsmctl.sync.rules.result import EvidenceResult, SyncResult
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading, Replica
 
@@ -33,8 +34,6 @@ _logger = logging.getLogger(__name__)
 
 Difference = tuple[Identity, str]
 """A key, and the name of the replica where it differs."""
-CHECK_SECONDS = 20.0
-"""The shortest default time limit for the replicas to answer."""
 REMEMBERED = timedelta(days=7)
 """Age of the oldest checks that are shown."""
 _PAUSE_FACTOR = 3.0
@@ -43,49 +42,66 @@ _LONGEST_PAUSE = 2.0
 """Longest such pause, in seconds."""
 
 
-async def check_replicas(
-    connection: Connection, replicas: tuple[Replica, ...], before: SyncCheck, nonce: bytes | None
+async def run_check(
+    connection: Connection, cluster: Cluster | None, before: SyncCheck, options: CheckOptions
 ) -> AsyncIterator[SyncCheck]:
-    """Yield the check each time more results have arrived."""
+    """Check a cluster, or the tokens of the context; yield the check each time more results have arrived."""
     latest_readings: dict[Replica, Reading] = {}
     known_differences: frozenset[Difference] = frozenset()
     if before.report:
         latest_readings = {reading.replica: reading for reading in before.report.readings}
         known_differences = _differences(before.report)
-    names = frozenset(replica.name for replica in replicas)
-    check = replace(before, replicas=replicas, waiting_for=names, coverage=None, not_read=None, through_host=False)
-    default_seconds = max(CHECK_SECONDS, comparison_seconds(len(replicas), deep=nonce is not None))
-    seconds = (before.options and before.options.seconds) or default_seconds
-    yield check
-    async for batch in stream_calls(partial(_run, connection, replicas, seconds, nonce)):
-        if isinstance(batch[-1], Report):
-            judgement, past = await call(partial(concluded, connection, batch[-1]))
-            yield replace(check, judgement=judgement, past=past, at=connection.clock.now())
-            return
-        answers = [message for message in batch if isinstance(message, Reading)]
-        latest_readings |= {reading.replica: reading for reading in answers}
-        check = replace(check, waiting_for=check.waiting_for - {reading.replica.name for reading in answers})
-        began = monotonic()
-        readings = [latest_readings[replica] for replica in replicas if replica in latest_readings]
-        check = replace(check, judgement=await call(partial(_so_far, readings, known_differences)))
-        yield check
-        await asyncio.sleep(min(_LONGEST_PAUSE, _PAUSE_FACTOR * (monotonic() - began)))
+
+    def run(emit: Callable[[Progress | SyncResult], None]) -> None:
+        emit(connection.use(SyncChecks).check(KnownTarget(connection, cluster), options, emit))
+
+    check = before
+    async for batch in stream_calls(run):
+        for news in batch:
+            if isinstance(news, tuple):
+                names = frozenset(replica.name for replica in news)
+                check = replace(
+                    check, replicas=news, waiting_for=names, coverage=None, not_read=None, through_host=False
+                )
+                yield check
+            elif isinstance(news, Reading):
+                latest_readings[news.replica] = news
+                check = replace(check, waiting_for=check.waiting_for - {news.replica.name})
+            else:
+                check = await call(partial(_concluded, connection, check, news))
+                yield check
+        if isinstance(batch[-1], Reading):
+            began = monotonic()
+            readings = [latest_readings[replica] for replica in check.replicas if replica in latest_readings]
+            check = replace(check, judgement=await call(partial(_so_far, readings, known_differences)))
+            yield check
+            await asyncio.sleep(min(_LONGEST_PAUSE, _PAUSE_FACTOR * (monotonic() - began)))
 
 
-def _run(
-    connection: Connection,
-    replicas: Sequence[Replica],
-    seconds: float,
-    nonce: bytes | None,
-    emit: Callable[[Reading | Report], None],
-) -> None:
-    """Run the check and report each first reading, then the result."""
-    emit(connection.use(ReplicaChecks).check(replicas, seconds=seconds, nonce=nonce, on_reading=emit))
+def _concluded(connection: Connection, check: SyncCheck, result: Report | SyncResult) -> SyncCheck:
+    """The check with a result and the earlier checks, on a thread.
 
+    The evidence of a cluster is shown instead of a comparison of its tokens if it has the worse result.
 
-def concluded(connection: Connection, report: Report) -> tuple[CheckSummary, tuple[PastCheck, ...]]:
-    """Summarize the result and load the earlier checks, on a thread."""
-    return summarize(report), past_checks(connection, scope(report))
+    Raises:
+        HsmctlError: that evidence could not be read.
+    """
+    now = connection.clock.now()
+    if isinstance(result, Report):
+        return replace(check, judgement=summarize(result), past=past_checks(connection, scope(result)), at=now)
+    if isinstance(result, EvidenceResult):
+        past = past_checks(connection, result.cluster.cluster_id)
+        check = replace(check, coverage=result.report, not_read=result.not_read)
+        return replace(check, judgement=None, replicas=(), past=past, at=now)
+    if result.clusters_error:
+        raise result.clusters_error
+    if result.each_hsm_of:
+        replicas = tuple(reading.replica for reading in result.report.readings)
+        check = replace(check, replicas=replicas, coverage=None, not_read=None, through_host=True)
+        return _concluded(connection, check, result.report)
+    if result.clusters and result.exit_code is not result.report.exit_code:
+        return _concluded(connection, check, result.clusters[0])
+    return check
 
 
 def past_checks(connection: Connection, scope_name: str) -> tuple[PastCheck, ...]:

@@ -8,32 +8,24 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Denied, HsmctlError, PinRefused
 from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.sync.rules.request import SyncRequest
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.check_summary import CheckSummary
 
     from hsmctl.state.rules.observation import Memory
     from hsmctl.state.rules.past_check import PastCheck
-    from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
     from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
     from hsmctl.sync.rules.replicas.comparison import Report
     from hsmctl.token.rules.replica import Reading, Replica
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CheckOptions:
+@dataclass(frozen=True, kw_only=True)
+class CheckOptions(SyncRequest):
     """How a cluster is checked."""
 
-    levels: frozenset[EvidenceLevel] = frozenset()
-    """The levels of a real cluster's evidence; none if HSMs or tokens are read one by one."""
-    plain: bool = False
-    """Whether nothing chooses the source, so that a comparison of tokens is followed by the cluster's evidence."""
-    each_hsm: bool = False
-    """Whether HSMs are read one by one through a client host."""
-    client: str | None = None
-    seconds: float | None = None
-    nonce: bytes | None = None
-    """The random number that each key is to use, which proves it."""
+    shortest_seconds: float = 20.0
+    in_background: bool = True
     once: bool = False
     """Whether later checks go back to the options from before."""
 

@@ -157,7 +157,7 @@ def _check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:
     if screen.fleet.check(cluster).running:
         screen.notify("A check is still running")
         return
-    options = CheckOptions(plain=True)
+    options = CheckOptions()
     try:
         if arguments:
             _, options = check_options(arguments, screen.session.connection)

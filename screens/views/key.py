@@ -364,7 +364,7 @@ class KeyScreen(ClusterOrTokenScreen):
         """Check now. A cluster's token hides its HSMs, so there cloudhsm-cli is asked."""
         context = self.session.connection.context
         if self.cluster and context.tokens and context.clients and not (arguments or self.check.options):
-            self.hsmctl_app.check(self.cluster, CheckOptions(levels=frozenset(EvidenceLevel)))
+            self.hsmctl_app.check(self.cluster, CheckOptions(via=EvidenceLevel.LOGIN))
         else:
             super().action_check(arguments)
 

@@ -12,6 +12,7 @@ from support import world
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable
 from hsmctl.key.keys import Keys, Listing
+from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -26,7 +27,7 @@ def test_readings_keep_the_requested_order() -> None:
     here = world.World()
     here.tokens.errors[world.HSMS[1]] = Unreachable("hsm-b", "frozen")
     hsmctl = here.hsmctl()
-    report = hsmctl.use(ReplicaChecks).check(hsmctl.replicas(hsmctl.account.only(None)), seconds=10)
+    report = hsmctl.use(ReplicaChecks).check(hsmctl.replicas(hsmctl.account.only(None)), Memory(), seconds=10)
 
     assert [reading.replica.name for reading in report.readings] == list(world.HSMS)
     assert report.verdict is SyncVerdict.INCOMPLETE
@@ -39,7 +40,7 @@ def test_an_hsm_being_created_is_reported() -> None:
     cluster = world.three_hsms()
     joining = replace(cluster.hsms[0], state=HsmState.CREATE_IN_PROGRESS)
     report = hsmctl.use(ReplicaChecks).check(
-        hsmctl.replicas(replace(cluster, hsms=(joining, *cluster.hsms[1:]))), seconds=10
+        hsmctl.replicas(replace(cluster, hsms=(joining, *cluster.hsms[1:]))), Memory(), seconds=10
     )
 
     assert report.verdict is SyncVerdict.INCOMPLETE

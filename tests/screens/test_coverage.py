@@ -135,7 +135,7 @@ def test_arguments_that_do_not_fit_are_refused(line: str, why: str) -> None:
 
 def test_arguments_mean_what_they_mean_in_a_shell() -> None:
     name, options = check_options("payments --via host --client app1 --timeout 1m", World().hsmctl(PROD))
-    assert (name, options.levels, options.client, options.seconds) == ("payments", {"control", "host"}, "app1", 60)
+    assert (name, options.via, options.client, options.seconds) == ("payments", "host", "app1", 60)
 
 
 async def test_keys_are_used_only_by_the_check_that_asks_for_it() -> None:

@@ -24,7 +24,7 @@ from hsmctl.status.rules.problem import StatusSeverity
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.check_sources import plain_levels
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.checks import SyncChecks
 
 APP1 = ClientEntry(name="app1", host="app1.internal")
 PROD = Context(name="prod", clients=(APP1,), user="crypto_user", password=Source(SourceKind.PROMPT))
@@ -111,7 +111,7 @@ async def test_a_check_that_passes_elsewhere_while_the_ui_is_open_counts():
         await stage.press("v")
         await stage.sees("NOT CHECKED")
         world.clock.sleep(1)
-        world.hsmctl(PROD).use(EvidenceChecks).check_and_record(three_hsms(), plain_levels(PROD), None, None)
+        world.hsmctl(PROD).use(SyncChecks).check_cluster(three_hsms(), plain_levels(PROD), None, None)
         stage.app.look()
         await stage.sees("✓ HEALTHY", "✓ Key sync", "✓ no problems")
         await stage.press("s")

@@ -14,8 +14,10 @@ from support.world import ACCOUNT, CLUSTER, HSMS, World, aes, seed_keys
 
 from hsmctl.base.conveniences import ORDINARY
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.sync.checks import KnownTarget, SyncChecks
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 GRACE = ORDINARY.replication_grace
@@ -53,9 +55,9 @@ def test_a_history_that_cannot_be_written_changes_no_verdict() -> None:
 
 def report(world: World, grace: timedelta) -> Report:
     connection = world.hsmctl()
-    service = connection.use(ReplicaChecks)
-    service.grace = grace
-    return service.check(connection.replicas(connection.account.only(None)), seconds=10)
+    connection.use(ReplicaChecks).grace = grace
+    target = KnownTarget(connection, connection.account.only(None))
+    return connection.use(SyncChecks).check(target, SyncRequest(via="lab-node")).report
 
 
 def test_a_key_that_was_seen_to_appear_is_healing_within_the_grace_and_missing_after_it() -> None:

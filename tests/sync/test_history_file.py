@@ -18,7 +18,7 @@ from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.state.io.history_file import MEMORY, VERSION, History, SqliteHistory
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.history import past
+from hsmctl.sync.rules.history import past_comparison
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.replica import Reading
 
@@ -35,13 +35,13 @@ def history(request: pytest.FixtureRequest, tmp_path: Path) -> History:
 
 def checked(history: History, at: datetime, *readings: Reading) -> PastCheck:
     report = compare(readings)
-    found = past(report, at)
+    found = past_comparison(report, at)
     history.record(found, frozenset(row.identity for row in report.rows))
     return found
 
 
 def test_a_check_without_replicas_says_nothing_about_the_ages_of_keys(history: History) -> None:
-    report = replace(past(compare([reading("a", key())]), NOW), replicas=())
+    report = replace(past_comparison(compare([reading("a", key())]), NOW), replicas=())
     history.record(report, frozenset())
     checked(history, NOW, reading("a", key()))
     history.record(report, frozenset())
@@ -70,7 +70,7 @@ def test_a_key_keeps_the_time_of_the_first_check_that_found_it(history: History)
 def test_older_versions_can_read_which_keys_an_earlier_check_did_not_see(tmp_path: Path) -> None:
     file = tmp_path / "history.sqlite"
     history = SqliteHistory(file)
-    history.record(replace(past(compare([reading("a", key())]), NOW), replicas=()), frozenset())
+    history.record(replace(past_comparison(compare([reading("a", key())]), NOW), replicas=()), frozenset())
     checked(history, NOW, reading("a", key("old")))
     checked(history, LATER, reading("a", key("old"), key("new")))
     with closing(sqlite3.connect(file)) as database:

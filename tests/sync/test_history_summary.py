@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from support.sync.readings import NOW, key, reading, unreadable
 
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.history import past, scope, summary
+from hsmctl.sync.rules.history import past_comparison, scope, summary
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.replica import Reading
 
@@ -20,7 +20,7 @@ MUTE = (reading("a", key("x"), key("y")), unreadable("b"))
 
 def checks(*stories: tuple[Reading, ...]) -> list[PastCheck]:
     """Checks at intervals of one minute."""
-    return [past(compare(story), NOW + timedelta(minutes=place)) for place, story in enumerate(stories)]
+    return [past_comparison(compare(story), NOW + timedelta(minutes=place)) for place, story in enumerate(stories)]
 
 
 def test_trouble_lasts_from_the_first_check_that_sees_it_to_the_next_that_does_not() -> None:

@@ -1,9 +1,23 @@
-"""What hsmctl remembers of a cluster: what each look could see, and what it found."""
+"""What hsmctl remembers of a cluster between commands.
+
+Whenever a command reads something of a cluster (a sync check, `user list`, a connection test), its service stores one
+`Observation`. The code calls such a reading a *look*. An observation has three parts:
+
+- `scope`: what the look saw completely. Each `Subject` is one part of the cluster, such as the keys of one crypto user.
+- `findings`: what was wrong. The same problem has the same `problem_id` in every look.
+- `sightings`: what became of keys and users that earlier looks had reported.
+
+For example, a check on Monday finds that the key `orders` of the user `billing` is missing on one HSM. A check on
+Tuesday cannot log in as `billing`: those keys are not in its scope, so the problem stays open. A check on Wednesday
+lists `orders` on every HSM, and its sighting `IN_ORDER` closes the problem.
+
+A `Memory` is the observations of one cluster. No list of problems is stored: `open_problems.py` derives it from them.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from typing import NamedTuple
@@ -181,6 +195,13 @@ class Memory:
     def position(self) -> datetime:
         """That of the newest observation."""
         return max((observation.position for observation in self.observations), default=NEVER)
+
+    def followed_by(self, observation: Observation | None) -> tuple[Observation, ...]:
+        """The observations, and after them one that began with this memory and is not stored yet."""
+        if observation is None:
+            return self.observations
+        newest = replace(observation, follows=self.position, position=self.position + timedelta.resolution)
+        return (*self.observations, newest)
 
     def last_key_check(self, user: str = "") -> Observation | None:
         """The newest sync check that listed keys on every HSM: as this user, or as all the users that it tried."""

@@ -23,7 +23,8 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import typed, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.commands.replica_run import checked, deep_nonce
+from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.commands.typed_target import TypedTarget
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_settings import (
     ABSENT,
@@ -35,6 +36,7 @@ from hsmctl.sync.rules.evidence.cluster_settings import (
 )
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.difference import Difference, compare_sides, grade
+from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP, EVIDENCE_SECONDS
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.replica import Reading
@@ -146,18 +148,14 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
     """
     names = (token_or_cluster(session, session.place(first)), token_or_cluster(session, session.place(second)))
     command = shlex.join(("sync", "diff", first, second))
-
-    def nonce() -> bytes | None:
-        if not deep:
-            return None
-        return deep_nonce(session.connection, command, yes=yes)
-
     seconds = None
     if typed("deadline"):
         seconds = deadline
     elif any(map(is_id, names)) and not session.connection.context.conveniences.hsms_are_tokens:
         seconds = EVIDENCE_SECONDS
-    report = checked(session, None, names, seconds, nonce, session.age())
+    request = SyncRequest(names=names, reads_tokens=True, deep=deep, confirmed=yes, command=command, seconds=seconds)
+    target = TypedTarget(session, None)
+    report = session.connection.use(SyncChecks).compare(target, request, target.show_progress).report
     sides = tuple([reading for reading in report.readings if _of_side(reading, name)] for name in names)
     difference = compare_sides(names, (sides[0], sides[1]))
     settings, warnings = _facts(session, names, sides, seconds or session.age() + deadline)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
@@ -17,11 +17,13 @@ from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import typed, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.sync.commands.evidence_report import LAB_NODE, EvidenceOptions, checked_cluster, levels
-from hsmctl.sync.commands.replica_run import checked
+from hsmctl.sync.check_sources import choose_sources
+from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.commands.typed_target import TypedTarget
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
+from hsmctl.sync.rules.result import EvidenceResult
 from hsmctl.sync.rules.time_limits import COMPARISON_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
@@ -66,17 +68,18 @@ def evidence_sync(
 
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """
-    report: Report | CoverageReport
-    typed_seconds = deadline if typed("deadline") else None
-    if evidence_levels := levels(session.connection.context, EvidenceOptions(via=via), cluster):
-        described_cluster, report = checked_cluster(session, cluster, evidence_levels, None, typed_seconds)
-        clusters = [described_cluster]
+    request = SyncRequest(via=via, seconds=deadline if typed("deadline") else None)
+    all_clusters: Sequence[Cluster] = ()
+    if choose_sources(session.connection.context, request, cluster).compares:
+        request = replace(request, reads_tokens=True)  # the file holds either a comparison or evidence
+        all_clusters = _clusters(session, (deadline - session.age()) / 2)  # first: a frozen HSM uses all the time
+    target = TypedTarget(session, cluster)
+    result = session.connection.use(SyncChecks).check(target, request, target.show_progress)
+    report = result.report
+    if isinstance(result, EvidenceResult):
+        clusters = [result.cluster]
     else:
-        all_clusters = _clusters(
-            session, (deadline - session.age()) / 2
-        )  # first, because a frozen HSM uses all the time
-        report = checked(session, cluster, (), typed_seconds, spent=session.age())
-        ids = {reading.replica.cluster_id for reading in report.readings} | {cluster}
+        ids = {reading.replica.cluster_id for reading in result.report.readings} | {cluster}
         clusters = [candidate for candidate in all_clusters if candidate.cluster_id in ids]
     written = write(file.absolute(), report, _facts(session, clusters), names=with_names)
     answer = SyncEvidence(

@@ -1,30 +1,17 @@
-"""`sync check` of a real cluster: AWS's counts, the report of a client host, and the keys that a crypto user sees."""
+"""The answer of `sync check` for a cluster's evidence: its document, its text and its monitoring line."""
 
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping, Sized
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
-from typing import TypeVar
 
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import ExitCode, UsageError
-from hsmctl.base.fanout import within
 from hsmctl.base.fix import Fix
-from hsmctl.base.settings import Context
-from hsmctl.base.settings.clients import client_hint, has_client_host
-from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import counted
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
-from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.time_limit import ended_after
 from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.cluster.cluster_table import unmatched_tables
-from hsmctl.connection import is_stored
-from hsmctl.sync.check_sources import compares_tokens, has_evidence, plain_levels
 from hsmctl.sync.commands.finding_text import all_notes, current_steps, further_keys_note, short_notes
-from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     Clue,
     CoverageFinding,
@@ -34,15 +21,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     NextStep,
     minute,
 )
-from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, CoverageReport, HsmCounts
+from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, HsmCounts
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
-from hsmctl.sync.rules.required_keys import require_keys, settled_exit
-from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS
+from hsmctl.sync.rules.result import EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 
-T = TypeVar("T")
-
-LAB_NODE = "lab-node"
 _MOST_EXPLAINED = 3
 """How many problems are shown with their evidence, unless the output is wide."""
 
@@ -119,155 +102,16 @@ class Coverage:
     hsms: tuple[HsmCounts, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EvidenceOptions:
-    """The options of a check of a real cluster."""
-
-    via: str | None = None
-    """The highest level of evidence: control, host or login; lab-node reads the lab's HSMs one by one."""
-    client: str | None = None
-    full_scope: bool = False
-    replicas: bool = False
-    """Whether an option was given that needs replicas."""
-    require_keys: bool = False
-
-    def view(self, view: View[T], code: int) -> View[T]:
-        """The view of a result with this exit code. What --require-keys lets pass is OK for Nagios and JUnit too."""
-        check_of = view.check
-        if not (self.require_keys and code == ExitCode.OK and check_of):
-            return view
-
-        def passed_check(document: T) -> Check:
-            check = check_of(document)
-            return replace(check, level=Level.OK, cases=[replace(case, level=Level.OK) for case in check.cases])
-
-        return replace(view, check=passed_check)
-
-
-def levels(context: Context, options: EvidenceOptions, cluster: str | None) -> frozenset[EvidenceLevel]:
-    """The levels of evidence to use; none if replicas are compared one by one.
-
-    To its clients a cluster is one replica, so it is checked by these levels unless there are several tokens to
-    compare. A lab is checked in the same way. Its HSMs can also be read one by one, which shows whether the evidence
-    was right.
-
-    Raises:
-        UsageError: the options do not fit together.
-    """
-    if options.via == LAB_NODE and not context.conveniences.hsms_are_tokens:
-        raise UsageError("--via lab-node", "only the lab's HSMs can be read individually", "--via login")
-    if options.via in tuple(EvidenceLevel):
-        if options.replicas:
-            why = "the HSMs of a real cluster cannot be read individually"
-            raise UsageError(
-                f"--via {options.via}",
-                why,
-                "leave out --replica, --deep, --require, --min-copies and the baseline options",
-            )
-        all_levels = list(EvidenceLevel)
-        highest = all_levels.index(EvidenceLevel(str(options.via)))
-        return frozenset(all_levels[: highest + 1])
-    if wants_evidence(context, options, cluster) and not compares_tokens(context, cluster):
-        return frozenset(EvidenceLevel) if options.client else plain_levels(context)
-    return frozenset()
-
-
-def wants_evidence(context: Context, options: EvidenceOptions, cluster: str | None) -> bool:
-    """Whether the cluster's own evidence is read because no option chooses anything else."""
-    return options.via is None and not options.replicas and has_evidence(context, cluster)
-
-
-def check_evidence(
-    session: Session,
-    cluster: str | None,
-    evidence_levels: frozenset[EvidenceLevel],
-    options: EvidenceOptions,
-    seconds: float | None,
-    warnings: tuple[str, ...] = (),
-) -> int:
-    """Check a real cluster, print the result and return the exit code."""
-    described_cluster, report = checked_cluster(session, cluster, evidence_levels, options.client, seconds)
-    code = report.exit_code
-    if options.require_keys:
-        report = require_keys(report, session.connection.context_of(described_cluster).checked_users)
-        code = settled_exit(report)
-    if options.full_scope and not report.full_scope and code is ExitCode.OK:
-        code = ExitCode.PARTIAL
-    warnings += unmatched_tables(session.connection.context, session.connection.account.listed_so_far())
-    shown_code = session.show(
-        options.view(COVERAGE, code),
-        coverage_document(report, evidence_levels, session),
-        region=described_cluster.region,
-        warnings=warnings,
-        code=code,
-    )
-    if report.evidence.keys is None and options.via != EvidenceLevel.CONTROL:
-        _advise_setting(session, described_cluster, evidence_levels, report)
-    return shown_code
-
-
-def _advise_setting(
-    session: Session, cluster: Cluster, evidence_levels: frozenset[EvidenceLevel], report: CoverageReport
-) -> None:
-    """Name the setting for lack of which users or keys were not listed."""
-    context = session.connection.context_of(cluster)
-    if report.evidence.users is None:
-        if not has_client_host(context):
-            session.out.advise(f"to check users too, {client_hint(context, 'host')}")
-    elif EvidenceLevel.LOGIN in evidence_levels and not any(entry.user for entry in context.tokens):
-        failed_without_terminal = EvidenceLevel.LOGIN in report.evidence.failures and not session.out.interactive
-        if not (context.user and context.password) or (failed_without_terminal and not is_stored(context.password)):
-            session.out.advise(f"to check keys too, {stored_login_hint(has_user=bool(context.user))}")
-
-
-def checked_cluster(
-    session: Session,
-    cluster: str | None,
-    evidence_levels: frozenset[EvidenceLevel],
-    client: str | None,
-    seconds: float | None,
-) -> tuple[Cluster, CoverageReport]:
-    """Check a real cluster and record the result.
-
-    Without `seconds` the limit allows for typing a password and for a client host that lists many keys.
-
-    Raises:
-        Unreachable: no answer within the time limit.
-    """
-    connection = session.connection
-    if seconds is None:
-        with ended_after(EVIDENCE_SECONDS):
-            described_cluster = find_cluster(session, cluster)
-            return described_cluster, connection.use(EvidenceChecks).check_and_record(
-                described_cluster, evidence_levels, client
-            )
-    until = connection.clock.monotonic() + seconds - session.age()
-    described_cluster = within(
-        lambda: find_cluster(session, cluster), "the cluster", clock=connection.clock, deadline=until
-    )
-    return described_cluster, connection.use(EvidenceChecks).check_and_record(
-        described_cluster, evidence_levels, client, until
-    )
-
-
-def find_cluster(session: Session, cluster: str | None) -> Cluster:
-    """The named cluster, that of the context's only token, or the only cluster, after a check of the account."""
-    context = session.connection.context
-    if cluster is None and len(context.tokens) == 1 and len(context.clusters) != 1:
-        cluster = context.tokens[0].cluster or None
-    session.check_account(cluster)
-    return session.connection.account.only(cluster)
-
-
-def coverage_document(report: CoverageReport, levels: frozenset[EvidenceLevel], session: Session) -> Coverage:
-    """The document of a check that used these levels of evidence."""
+def coverage_document(result: EvidenceResult, aws_requests: int) -> Coverage:
+    """The document of a cluster's evidence."""
+    report = result.report
     evidence = report.evidence
     return Coverage(
         cluster_id=evidence.cluster_id,
         verdict=report.verdict,
         scope=report.scope,
         full_scope=report.full_scope,
-        levels=tuple(source for source in EvidenceLevel if source in levels),
+        levels=tuple(source for source in EvidenceLevel if source in result.levels),
         host=evidence.host or None,
         active=len(evidence.active),
         connected=evidence.connected,
@@ -275,7 +119,7 @@ def coverage_document(report: CoverageReport, levels: frozenset[EvidenceLevel], 
         keys=_length(evidence.keys),
         counts=evidence.counts,
         smallest_gap=report.smallest_gap,
-        aws_requests=session.connection.aws.requests,
+        aws_requests=aws_requests,
         findings=tuple(map(_row, report.findings)),
         says=report.headline,
         checked=report.checked,

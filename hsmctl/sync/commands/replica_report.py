@@ -14,13 +14,13 @@ from hsmctl.base.text_format import brief, counted, counted_of, instant, user_na
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.commands.evidence_report import Coverage, count_cell, coverage_check, coverage_lines
+from hsmctl.sync.commands.evidence_report import Coverage, count_cell, coverage_check, coverage_document, coverage_lines
 from hsmctl.sync.replica_check import MAX_READS
 from hsmctl.sync.rules.replicas.baseline import BaselineChanges
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
-from hsmctl.sync.rules.replicas.comparison import Report, VisibleScope
-from hsmctl.sync.rules.replicas.remarks import remarks, scarce
-from hsmctl.sync.rules.required_keys import comparison_exit, why_unlisted
+from hsmctl.sync.rules.replicas.comparison import VisibleScope
+from hsmctl.sync.rules.replicas.remarks import remarks
+from hsmctl.sync.rules.result import ComparisonResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Identity, text
 from hsmctl.token.rules.replica import Reading
@@ -34,18 +34,6 @@ _WRONG_KEY_WORDS = {
     Cell.CHANGING: "changing",
     Cell.HEALING: "not copied yet",
 }
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CheckRequirements:
-    """What a check requires besides equal keys."""
-
-    proved: bool = False
-    full_scope: bool = False
-    copies: int = 0
-    """The smallest number of replicas that must hold each key."""
-    listing_users: tuple[str, ...] | None = None
-    """With --require-keys, the crypto users who must have listed keys."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -172,21 +160,18 @@ class SyncReport:
         return (*_hidden_warning(self.scope), *map(_remark, self.remarks))
 
 
-def document(
-    report: Report,
-    requirements: CheckRequirements | None = None,
-    changes: BaselineChanges | None = None,
-    aws_requests: int = 0,
-) -> SyncReport:
-    """The document of a report, with the exit code that the requirements lead to."""
-    requirements = requirements or CheckRequirements()
+def document(result: ComparisonResult, aws_requests: int) -> SyncReport:
+    """The document of a comparison."""
+    report = result.report
     names = [reading.replica.name for reading in report.readings]
-    scarce_keys = scarce(report, requirements.copies)
-    baseline = _baseline(changes) if changes else None
+    baseline = _baseline(result.baseline) if result.baseline else None
+    reads_limit = MAX_READS * sum(not reading.replica.absent for reading in report.readings)
+    if result.each_hsm_of:
+        reads_limit = max(report.reads, len(report.scope.users) * (1 + 2 * len(report.readings)))
     return SyncReport(
-        verdict=report.verdict,
-        says=_says(report, scarce_keys, requirements, changes),
-        exit=_exit(report, scarce_keys, requirements, changes),
+        verdict=result.verdict,
+        says=result.says,
+        exit=result.exit_code,
         scope=report.scope,
         keys=len(report.rows),
         proved=report.proved,
@@ -196,50 +181,18 @@ def document(
         reasons=report.reasons,
         unproven_keys=tuple(_unproven(row) for row in report.rows if row.reasons),
         unsettled=tuple(_difference(row, names) for row in report.unsettled),
-        scarce=tuple(map(_scarce, scarce_keys)),
+        scarce=tuple(map(_scarce, result.scarce)),
         baseline=baseline,
         remarks=tuple(
             RemarkRow(kind=remark.kind, says=remark.says, keys=tuple(map(str, remark.keys)))
             for remark in remarks(report)
         ),
         reads=report.reads,
-        reads_limit=MAX_READS * sum(not reading.replica.absent for reading in report.readings),
+        reads_limit=reads_limit,
         uses=report.uses,
         aws_requests=aws_requests,
+        clusters=tuple(coverage_document(cluster, aws_requests) for cluster in result.clusters),
     )
-
-
-def _exit(
-    report: Report, scarce_keys: Sequence[ComparedKey], requirements: CheckRequirements, changes: BaselineChanges | None
-) -> ExitCode:
-    """The exit code of the verdict, unless a requirement that was not met is worse."""
-    baseline_broken = changes is not None and not changes.kept
-    failed = bool(scarce_keys) or baseline_broken
-    code = report.exit_code
-    if requirements.listing_users is not None:
-        code = comparison_exit(report, requirements.listing_users)
-    if failed and code in (ExitCode.OK, ExitCode.PARTIAL):
-        # The missing copy may be on a replica that could not be read.
-        return ExitCode.PARTIAL if report.unreadable else ExitCode.NO
-    lacks_proof = requirements.proved and report.unproven > 0
-    lacks_scope = requirements.full_scope and not report.scope.full
-    if (lacks_proof or lacks_scope) and code is ExitCode.OK:
-        return ExitCode.PARTIAL
-    return code
-
-
-def _says(
-    report: Report, scarce_keys: Sequence[ComparedKey], requirements: CheckRequirements, changes: BaselineChanges | None
-) -> str:
-    """The verdict in one line, after the requirements that were not met."""
-    says = []
-    if scarce_keys:
-        says.append(f"{counted(len(scarce_keys), 'key')} with fewer than {requirements.copies} copies")
-    if changes and not changes.kept:
-        says.append(f"{len(changes.gone):,} missing and {len(changes.changed):,} changed since the baseline")
-    if requirements.listing_users and (unlisted := why_unlisted(requirements.listing_users, report.scope.users)):
-        says.append(unlisted)
-    return ". ".join([*says, report.words])
 
 
 def _scarce(row: ComparedKey) -> ScarceRow:

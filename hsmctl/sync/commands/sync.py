@@ -4,25 +4,35 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from typing import TypeVar
 
 import click
 
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.settings.clients import client_hint, has_client_host
+from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
-from hsmctl.sync.check_sources import check_has_token
+from hsmctl.cli.view import Check, Level, View
+from hsmctl.cluster.cluster_table import unmatched_tables
+from hsmctl.connection import is_stored
+from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
-from hsmctl.sync.commands.evidence_report import LAB_NODE, EvidenceOptions, check_evidence, levels, wants_evidence
-from hsmctl.sync.commands.replica_report import CHECK, CheckRequirements, document
-from hsmctl.sync.commands.replica_run import checked, deep_nonce
-from hsmctl.sync.commands.token_clusters import check_token_clusters, with_clusters
-from hsmctl.sync.commands.via_each_hsm import check_each_hsm
-from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineChanges, baseline, since
-from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.commands.evidence_report import COVERAGE, coverage_document
+from hsmctl.sync.commands.replica_report import CHECK, document
+from hsmctl.sync.commands.typed_target import TypedTarget
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.replicas.baseline import baseline
+from hsmctl.sync.rules.replicas.comparison import only_cluster
+from hsmctl.sync.rules.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
+from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult
 from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
+
+T = TypeVar("T")
+_EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
 
 
 @verb(
@@ -49,7 +59,7 @@ from hsmctl.sync.rules.verdict import SyncVerdict
 )
 @click.option(
     "--via",
-    type=click.Choice(["control", "host", "login", LAB_NODE, "each-hsm"]),
+    type=click.Choice(["control", "host", "login", LAB_NODE, EACH_HSM]),
     help="Evidence: AWS (control), plus a client host (host), plus a crypto user (login); lab-node reads each lab HSM; "
     "each-hsm (experimental) reads each HSM through a client host.",
 )
@@ -121,51 +131,29 @@ def check_sync(
 
     To compare two clusters or tokens use `sync diff`, to check continuously `sync watch`.
     """
-    needs_replicas = any((names, deep, require, min_copies, baseline_file, save_to))
-    options = EvidenceOptions(
-        via=via, client=client, full_scope=bool(require_scope), replicas=needs_replicas, require_keys=require_keys
+    request = SyncRequest(
+        via=via,
+        client=client,
+        names=names,
+        reads_tokens=any((names, deep, require, min_copies, baseline_file, save_to)),
+        deep=deep,
+        confirmed=yes,
+        requirements=Requirements(
+            listed_keys=require_keys,
+            proved=bool(require),
+            full_scope=bool(require_scope),
+            copies=min_copies or 0,
+            baseline=load(baseline_file) if baseline_file else None,
+        ),
+        seconds=deadline if typed("deadline") else None,
     )
-    typed_seconds = deadline if typed("deadline") else None
-    if via == "each-hsm":
-        return check_each_hsm(session, cluster, options, typed_seconds)
-    if evidence_levels := levels(session.connection.context, options, cluster):
-        return check_evidence(session, cluster, evidence_levels, options, typed_seconds)
-    if cluster and needs_replicas and not names:
-        check_has_token(session.connection.context, cluster)
-
-    def nonce() -> bytes | None:
-        if not deep:
-            return None
-        return deep_nonce(session.connection, "sync check", yes=yes)
-
-    earlier = load(baseline_file) if baseline_file else None
-    report = checked(session, cluster, names, typed_seconds, nonce, spent=session.age())
-    baseline_changes = _since(earlier, report)
+    target = TypedTarget(session, cluster)
+    result = session.connection.use(SyncChecks).check(target, request, target.show_progress)
+    if isinstance(result, EvidenceResult):
+        return _show_evidence(session, result, request)
     if save_to:
-        keys_changed = baseline_changes is not None and not baseline_changes.kept
-        if keys_changed and baseline_file and save_to.exists() and save_to.samefile(baseline_file):
-            session.out.say(
-                f"warning: {save_to} was not updated, because keys are missing or changed; "
-                "to accept that, omit --baseline"
-            )
-        else:
-            _save(save_to, report, session)
-    requirements = CheckRequirements(proved=bool(require), full_scope=bool(require_scope), copies=min_copies or 0)
-    adds_evidence = wants_evidence(session.connection.context, options, cluster)
-    if require_keys:
-        further_users = () if adds_evidence else _further_users(session, report)
-        requirements = replace(requirements, listing_users=further_users)
-    answer = document(report, requirements, baseline_changes, session.connection.aws_requests)
-    if adds_evidence:
-        until = None
-        if typed_seconds is not None:
-            until = session.connection.clock.monotonic() + typed_seconds - session.age()
-        clusters = check_token_clusters(session, cluster, client, until, require_keys=require_keys)
-        answer = with_clusters(answer, clusters, session)
-    code = session.show(options.view(CHECK, answer.exit), answer, warnings=answer.warnings, code=answer.exit)
-    if via == LAB_NODE and report.verdict in (SyncVerdict.INCOMPLETE, SyncVerdict.UNKNOWN):
-        _suggest_next_check(session, report)
-    return code
+        _save_baseline(session, result, save_to, baseline_file)
+    return _show_comparison(session, result, request)
 
 
 _MODULES = {
@@ -187,33 +175,94 @@ noun = Noun(
 )
 
 
-def _suggest_next_check(session: Session, report: Report) -> None:
-    """Keys that are changing need only time; for any other gap, the evidence of the cluster names the cause."""
-    cluster_id = next((reading.replica.cluster_id for reading in report.readings), "")
-    if report.unsettled and not report.unreadable:
-        session.suggest(Command("sync check", cluster=cluster_id, options={"--via": LAB_NODE}))
-    else:
-        session.suggest(Command("sync check", cluster=cluster_id))
+def _show_evidence(session: Session, result: EvidenceResult, request: SyncRequest) -> int:
+    connection = session.connection
+    warnings = unmatched_tables(connection.context, connection.account.listed_so_far())
+    if error := result.not_read:
+        warning = f"Could not read the HSMs individually, so this result is for the cluster as a whole. Cause: {error}"
+        if error.hint:
+            warning += "; next: " + error.hint
+        warnings = (warning, *warnings)
+    code = session.show(
+        _view(COVERAGE, request, result.exit_code),
+        coverage_document(result, connection.aws_requests),
+        region=result.cluster.region,
+        warnings=warnings,
+        code=result.exit_code,
+    )
+    if result.report.evidence.keys is None and request.via != EvidenceLevel.CONTROL:
+        _advise_setting(session, result)
+    return code
 
 
-def _further_users(session: Session, report: Report) -> tuple[str, ...]:
-    """The `crypto_users` of the compared clusters."""
-    cluster_ids = {reading.replica.cluster_id for reading in report.readings} - {""}
-    return tuple(user for cluster_id in cluster_ids for user in session.connection.context_of(cluster_id).crypto_users)
+def _advise_setting(session: Session, result: EvidenceResult) -> None:
+    """Name the setting for lack of which users or keys were not listed."""
+    context = session.connection.context_of(result.cluster)
+    evidence = result.report.evidence
+    if evidence.users is None:
+        if not has_client_host(context):
+            session.out.advise(f"to check users too, {client_hint(context, 'host')}")
+    elif EvidenceLevel.LOGIN in result.levels and not any(entry.user for entry in context.tokens):
+        failed_without_terminal = EvidenceLevel.LOGIN in evidence.failures and not session.out.interactive
+        if not (context.user and context.password) or (failed_without_terminal and not is_stored(context.password)):
+            session.out.advise(f"to check keys too, {stored_login_hint(has_user=bool(context.user))}")
 
 
-def _since(earlier: Baseline | None, report: Report) -> BaselineChanges | None:
-    if earlier:
-        return since(earlier, report.readings)
-    return None
+def _show_comparison(session: Session, result: ComparisonResult, request: SyncRequest) -> int:
+    answer = document(result, session.connection.aws_requests)
+    vanished = [finding.sentence for finding in result.vanished if finding.sentence not in result.says]
+    warnings = (*answer.warnings, *vanished)
+    region = None
+    if result.each_hsm_of:
+        warnings += (_EXPERIMENTAL,)
+        region = result.each_hsm_of.region
+    view = _view(CHECK, request, result.exit_code)
+    code = session.show(view, answer, region=region, warnings=warnings, code=result.exit_code)
+    _suggest_next_check(session, result, request)
+    return code
 
 
-def _save(file: Path, report: Report, session: Session) -> None:
-    """Save the keys of a check that read every replica.
+def _view(view: View[T], request: SyncRequest, code: ExitCode) -> View[T]:
+    """The view of a result with this exit code. What --require-keys lets pass is OK for Nagios and JUnit too."""
+    check_of = view.check
+    if not (request.requirements.listed_keys and code is ExitCode.OK and check_of):
+        return view
+
+    def passed_check(answer: T) -> Check:
+        check = check_of(answer)
+        return replace(check, level=Level.OK, cases=[replace(case, level=Level.OK) for case in check.cases])
+
+    return replace(view, check=passed_check)
+
+
+def _suggest_next_check(session: Session, result: ComparisonResult, request: SyncRequest) -> None:
+    """Keys that are changing need only time; for anything else, the evidence of the cluster names cause and steps."""
+    report = result.report
+    if result.each_hsm_of:
+        check = Command("sync check", cluster=result.each_hsm_of.cluster_id, options={"--client": request.client or ""})
+        if report.differences:
+            session.suggest(check.changed(options={"--via": "login"}))
+        elif report.unsettled:
+            session.suggest(check.changed(options={"--via": EACH_HSM}))
+    elif request.via == LAB_NODE and report.verdict in (SyncVerdict.INCOMPLETE, SyncVerdict.UNKNOWN):
+        check = Command("sync check", cluster=only_cluster(reading.replica for reading in report.readings))
+        if report.unsettled and not report.unreadable:
+            check = check.changed(options={"--via": LAB_NODE})
+        session.suggest(check)
+
+
+def _save_baseline(session: Session, result: ComparisonResult, file: Path, earlier_file: Path | None) -> None:
+    """Save the keys of a check that read every replica, unless that replaces the baseline which it has failed.
 
     Raises:
         Unreachable: a replica could not be read, so the baseline would lack the keys that only it holds.
     """
+    report = result.report
+    keys_changed = result.baseline is not None and not result.baseline.kept
+    if keys_changed and earlier_file and file.exists() and file.samefile(earlier_file):
+        why = "because keys are missing or changed; to accept that, omit --baseline"
+        session.out.say(f"warning: {file} was not updated, {why}")
+        return
     if report.unreadable:
         names = ", ".join(reading.replica.name for reading in report.unreadable)
         raise Unreachable(

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import TypeVar
 
 import click
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode, HsmctlError
-from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.cli.output import Format
@@ -23,38 +21,16 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import typed, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.commands.evidence_report import (
-    LAB_NODE,
-    EvidenceOptions,
-    find_cluster,
-    levels,
-    wants_evidence,
-)
-from hsmctl.sync.commands.replica_run import checked
-from hsmctl.sync.commands.token_clusters import TokenClusters, check_token_clusters
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.check_sources import choose_sources
+from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.commands.typed_target import TypedTarget
 from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, changes
 from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.replicas.comparison import Report
-from hsmctl.sync.rules.time_limits import COMPARISON_HELP, EVIDENCE_SECONDS
+from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
+from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult, SyncResult
+from hsmctl.sync.rules.time_limits import COMPARISON_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
-
-
-def cluster_checks(
-    session: Session, cluster: str | None, evidence_levels: frozenset[EvidenceLevel], seconds: float
-) -> Callable[[], CoverageReport]:
-    """Checks a cluster at each call, each time within this limit."""
-    connection = session.connection
-
-    def check() -> CoverageReport:
-        until = connection.clock.monotonic() + seconds
-        described_cluster = within(
-            lambda: find_cluster(session, cluster), "AWS", clock=connection.clock, deadline=until
-        )
-        return connection.use(EvidenceChecks).check_and_record(described_cluster, evidence_levels, deadline=until)
-
-    return check
 
 
 def evidence_changes(before: CoverageReport | None, after: CoverageReport) -> tuple[SyncChange, ...]:
@@ -110,38 +86,24 @@ def _says(finding: CoverageFinding | None) -> str:
     return finding.sentence
 
 
-@dataclass(frozen=True, slots=True)
-class TokenRound:
-    """One comparison of tokens, with the evidence of their clusters."""
-
-    comparison: Report
-    clusters: TokenClusters
-
-    @property
-    def exit_code(self) -> ExitCode:
-        """The exit code of both."""
-        return self.clusters.exit_code(self.comparison.exit_code)
+def _result_changes(before: SyncResult | None, after: SyncResult) -> tuple[SyncChange, ...]:
+    """The changes since the check before, which has read the same sources."""
+    if isinstance(after, EvidenceResult):
+        return evidence_changes(before.report if isinstance(before, EvidenceResult) else None, after.report)
+    return _comparison_changes(before if isinstance(before, ComparisonResult) else None, after)
 
 
-def _token_round(session: Session, cluster: str | None, seconds: float | None) -> TokenRound:
-    """Each of the two parts has the whole time limit, so that a token that hangs does not hide the evidence."""
-    comparison = checked(session, cluster, (), seconds)
-    until = session.connection.clock.monotonic() + (seconds or EVIDENCE_SECONDS)
-    return TokenRound(comparison, check_token_clusters(session, cluster, None, until))
-
-
-def _round_changes(before: TokenRound | None, after: TokenRound) -> tuple[SyncChange, ...]:
+def _comparison_changes(before: ComparisonResult | None, after: ComparisonResult) -> tuple[SyncChange, ...]:
     """The changes of the comparison, then those of each cluster, whose id begins their subjects."""
-    earlier_comparison = before.comparison if before else None
-    all_changes = list(changes(earlier_comparison, after.comparison))
-    earlier = before.clusters if before else TokenClusters()
-    earlier_reports = {report.evidence.cluster_id: report for report in earlier.reports}
-    for report in after.clusters.reports:
-        cluster_id = report.evidence.cluster_id
-        cluster_changes = evidence_changes(earlier_reports.get(cluster_id), report)
+    all_changes = list(changes(before.report if before else None, after.report))
+    earlier_reports = {result.cluster.cluster_id: result.report for result in before.clusters} if before else {}
+    for result in after.clusters:
+        cluster_id = result.cluster.cluster_id
+        cluster_changes = evidence_changes(earlier_reports.get(cluster_id), result.report)
         all_changes += [replace(change, subject=f"{cluster_id} {change.subject}".strip()) for change in cluster_changes]
-    error = after.clusters.error
-    if error and str(error) != str(earlier.error):
+    error = after.clusters_error
+    earlier_error = before.clusters_error if before else None
+    if error and str(error) != str(earlier_error):
         says = f"unknown: the cluster's own evidence was not read: {error}"
         unknown = SyncVerdict.UNKNOWN
         all_changes.append(
@@ -205,25 +167,18 @@ def watch_sync(
     if "output" not in session.typed and session.out.query is None:
         session.out.format = Format.JSONL
     code = int(ExitCode.OK)
-    seconds = deadline if typed("deadline") else None
-
-    clock = session.connection.clock
     context = session.connection.context
-    rounds: Iterator[tuple[Report | CoverageReport | TokenRound | HsmctlError, tuple[SyncChange, ...]]]
-    options = EvidenceOptions(via=via, replicas=bool(names))
-    adds_evidence = bool(context.tokens) and wants_evidence(context, options, cluster)
-    if via is None and context.conveniences.hsms_are_tokens:
-        options = replace(options, via=LAB_NODE)
-    if evidence_levels := levels(context, options, cluster):
-        checks = cluster_checks(session, cluster, evidence_levels, seconds or EVIDENCE_SECONDS)
-        rounds = watched(checks, evidence_changes, clock, every=every, count=count)
-    elif adds_evidence:
-        rounds = watched(
-            lambda: _token_round(session, cluster, seconds), _round_changes, clock, every=every, count=count
-        )
-    else:
-        rounds = watched(lambda: checked(session, cluster, names, seconds), changes, clock, every=every, count=count)
-    for outcome, round_changes in rounds:
+    if via is None and context.conveniences.hsms_are_tokens and not context.tokens:
+        via = LAB_NODE
+    seconds = deadline if typed("deadline") else None
+    request = SyncRequest(via=via, names=names, reads_tokens=bool(names), seconds=seconds, in_background=True)
+    reads_only_keys = not choose_sources(context, request, cluster).levels
+    target = TypedTarget(session, cluster, repeats=True)
+
+    def check() -> SyncResult:
+        return session.connection.use(SyncChecks).check(target, request, target.show_progress)
+
+    for outcome, round_changes in watched(check, session.connection.clock, every=every, count=count):
         now = session.connection.clock.now()
         code = outcome.exit_code
         rows: tuple[ChangeRow, ...]
@@ -231,42 +186,34 @@ def watch_sync(
             rows = (_failed(outcome, now),)
         else:
             rows = tuple(_row(change, now) for change in round_changes)
-        if isinstance(outcome, Report) and context.clients:
+        if reads_only_keys and context.clients:
             rows = tuple(map(_keys_only, rows))
         session.show(WATCH, rows)
         session.out.flush()
     return code
 
 
-R = TypeVar("R", Report, CoverageReport, TokenRound)
-
-
 def watched(
-    check: Callable[[], R],
-    compare: Callable[[R | None, R], tuple[SyncChange, ...]],
-    clock: Clock,
-    *,
-    every: float,
-    count: int | None = None,
-) -> Iterator[tuple[R | HsmctlError, tuple[SyncChange, ...]]]:
-    """Repeat a check; yields its report and the changes. `every` is the time between the starts of two checks.
+    check: Callable[[], SyncResult], clock: Clock, *, every: float, count: int | None = None
+) -> Iterator[tuple[SyncResult | HsmctlError, tuple[SyncChange, ...]]]:
+    """Repeat a check; yields its result and the changes. `every` is the time between the starts of two checks.
 
     A failed check yields its error and is repeated. The same error is reported only once.
     """
-    before: R | None = None
+    before: SyncResult | None = None
     failure = ""
     while count is None or count > 0:
         began = clock.monotonic()
         try:
-            report = check()
+            result = check()
         except HsmctlError as error:
             if str(error) != failure:
                 yield error, ()
             failure = str(error)
         else:
             failure = ""
-            yield report, compare(before, report)
-            before = report
+            yield result, _result_changes(before, result)
+            before = result
         if count is not None:
             count -= 1
         if count != 0:

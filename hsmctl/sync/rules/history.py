@@ -8,10 +8,12 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.base.evidence import Ok
-from hsmctl.state.rules.past_check import PastCheck, PastProblem, PastReplica
+from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
+from hsmctl.sync.rules.evidence.cluster_evidence import COPYING
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, UNSETTLED
 from hsmctl.sync.rules.replicas.comparison import Report
-from hsmctl.token.rules.key import Identity
+from hsmctl.token.rules.key import Identity, ObjectClass
 from hsmctl.token.rules.replica import Reading
 
 _SPARKS = "▁▂▃▄▅▆▇█"
@@ -51,8 +53,24 @@ def scope(report: Report) -> str:
     return " ".join(sorted({replica.cluster_id or replica.name for replica in replicas}))
 
 
-def past(report: Report, at: datetime) -> PastCheck:
-    """The history entry of a check."""
+def past_evidence(report: CoverageReport, at: datetime) -> PastCheck:
+    """The history entry of a cluster's evidence; it names the worst finding, and the keys that are being copied."""
+    new_keys = (finding.name for finding in report.findings if finding.cause == COPYING)
+    identities = (Identity(ObjectClass.OTHER, b"", name.encode(errors="replace")) for name in new_keys)
+    return PastCheck(
+        at=at,
+        scope=report.evidence.cluster_id,
+        verdict=report.verdict,
+        says=report.summary,
+        exit=report.exit_code,
+        keys=len(report.evidence.keys or ()),
+        replicas=(),
+        troubles=tuple(PastProblem(identity=identity, replica="", cell=Cell.HEALING) for identity in identities),
+    )
+
+
+def past_comparison(report: Report, at: datetime) -> PastCheck:
+    """The history entry of a comparison."""
     troubles = tuple(_troubles(report))
     wrong = Counter(trouble.replica for trouble in troubles)
     return PastCheck(

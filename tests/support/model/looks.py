@@ -59,7 +59,7 @@ def ask_wrong_host(scene):
 def check_in_ui(scene):
     wrong_before = wrong_items(scene.cluster)
     each_hsm = scene.chance.random() < 0.3
-    scene.machine.check_in_ui(scene.cluster.cluster_id, CheckOptions(plain=not each_hsm, each_hsm=each_hsm))
+    scene.machine.check_in_ui(scene.cluster.cluster_id, CheckOptions(via="each-hsm" if each_hsm else None))
     _note_silent_look(scene, Sight.KEYS if each_hsm else Sight.ALL, wrong_before)
 
 

@@ -31,7 +31,7 @@ from hsmctl.cluster.io.audit_log import AuditLogEntries, AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, EvidenceLevel, EvidenceSeverity
 
 RATES = (0, 12, 600, 6000)
@@ -206,14 +206,14 @@ class BusyDay:
         service = self._service(every_key=every_key)
         self._advance(HOUR - 5 * MINUTE)
         # The very first check has no earlier listing, so it cannot know the age of a key that is not yet in the logs.
-        smallest_gap = service.check_and_record(self._cluster(0), frozenset(EvidenceLevel)).smallest_gap
+        smallest_gap = service.check_cluster(self._cluster(0), frozenset(EvidenceLevel)).smallest_gap
         tally = Counter[str]()
         for number in range(hours * 12):
             now = HOUR + number * 5 * MINUTE + self.chance.uniform(0, 30)
             if number % 24 == 6:
                 self._plan_loss(now, smallest_gap, every_key=every_key)
             self._advance(now)
-            report = service.check_and_record(self._cluster(now), frozenset(EvidenceLevel))
+            report = service.check_cluster(self._cluster(now), frozenset(EvidenceLevel))
             smallest_gap = report.smallest_gap
             tally["checks"] += 1
             tally["gap sizes"] += smallest_gap
@@ -235,7 +235,7 @@ class BusyDay:
             checked_at = HOUR + number * 30 * MINUTE
             for moment in (checked_at - 5 * MINUTE, checked_at):
                 self._advance(moment)
-                service.check_and_record(self._cluster(moment), frozenset(EvidenceLevel))
+                service.check_cluster(self._cluster(moment), frozenset(EvidenceLevel))
             began = checked_at + self.chance.uniform(10, 5 * MINUTE)
             self._advance(began)
             cluster = self._cluster(began)
@@ -248,7 +248,7 @@ class BusyDay:
             tally.update({check.refusal for check in plan.unmet})
         return tally
 
-    def _service(self, context: Context = CONTEXT, *, every_key: bool) -> EvidenceChecks:
+    def _service(self, context: Context = CONTEXT, *, every_key: bool) -> SyncChecks:
         day = self
 
         class BusyCluster(MemoryCluster):
@@ -264,7 +264,7 @@ class BusyDay:
         self.world.consoles.cluster = cluster
         connection = self.world.hsmctl(context)
         connection.outside |= {AwsMetrics: self, AwsAuditLog: self}
-        return connection.use(EvidenceChecks)
+        return connection.use(SyncChecks)
 
     def listing(self, *, every_key: bool) -> tuple[ReportedKey, ...]:
         """The keys on their way, and for ten minutes more those that were listed so; no others can matter."""

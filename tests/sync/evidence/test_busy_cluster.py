@@ -16,6 +16,7 @@ from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.time_limits import comparison_seconds, each_hsm_seconds
@@ -54,7 +55,7 @@ def status(world):
 
 
 def report_of(world):
-    return world.hsmctl(CONTEXT).use(EvidenceChecks).check_and_record(three_hsms(), frozenset(EvidenceLevel))
+    return world.hsmctl(CONTEXT).use(SyncChecks).check_cluster(three_hsms(), frozenset(EvidenceLevel))
 
 
 def checked_with(world, *keys):

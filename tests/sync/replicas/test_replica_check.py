@@ -11,6 +11,7 @@ from support.world import HSMS, aes, seed_keys
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.replica_check import MAX_READS, ReplicaChecks
 from hsmctl.sync.rules.replicas.comparison import Report
@@ -54,7 +55,7 @@ def check(story: Story, *, deep: bool = False) -> tuple[Report, list[str]]:
     connection = here.hsmctl()
     nonce = connection.use(ReplicaChecks).nonce() if deep else None
     report = connection.use(ReplicaChecks).check(
-        connection.replicas(connection.account.only(None)), seconds=10, nonce=nonce
+        connection.replicas(connection.account.only(None)), Memory(), seconds=10, nonce=nonce
     )
     return report, tokens.opened
 
@@ -116,7 +117,10 @@ def test_a_key_is_used_once_though_its_replica_is_read_again() -> None:
     here.tokens.answers[HSMS[1], "db-kek-002"] = Proof(ProofKind.DIGEST, b"of a twin", "encrypt")
     connection = here.hsmctl()
     report = connection.use(ReplicaChecks).check(
-        connection.replicas(connection.account.only(None)), seconds=10, nonce=connection.use(ReplicaChecks).nonce()
+        connection.replicas(connection.account.only(None)),
+        Memory(),
+        seconds=10,
+        nonce=connection.use(ReplicaChecks).nonce(),
     )
 
     assert [str(row.identity) for row in report.differences] == ["db-kek-002"]
@@ -130,7 +134,9 @@ def test_the_others_are_judged_in_time_though_one_replica_never_answers() -> Non
     connection = here.hsmctl()
     clock = connection.clock = SystemClock()
     began = clock.monotonic()
-    report = connection.use(ReplicaChecks).check(connection.replicas(connection.account.only(None)), seconds=1.5)
+    report = connection.use(ReplicaChecks).check(
+        connection.replicas(connection.account.only(None)), Memory(), seconds=1.5
+    )
     took = clock.monotonic() - began
     tokens.stuck.set()
 

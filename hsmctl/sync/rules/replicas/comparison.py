@@ -12,7 +12,7 @@ then whole dictionaries; only the rest is looked at key by key and replica by re
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from itertools import filterfalse, pairwise
 from operator import attrgetter
@@ -21,6 +21,7 @@ from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.past_check import Cell as Cell
 from hsmctl.sync.rules.replicas.compared_key import ERRORS as ERRORS
 from hsmctl.sync.rules.replicas.compared_key import PROVENANCE, UNSETTLED, equal_row, order, row, with_renamed
@@ -28,7 +29,7 @@ from hsmctl.sync.rules.replicas.compared_key import ComparedKey as ComparedKey
 from hsmctl.sync.rules.replicas.key_values import Holding
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Identity, Key
-from hsmctl.token.rules.replica import Inventory, Reading
+from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
 
 def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identity]]:
@@ -113,6 +114,8 @@ class Report:
     """How often replicas were read; each time takes at most one connection and one login."""
     uses: int = 0
     """How often keys were used, on all replicas together."""
+    observation: Observation | None = None
+    """What is stored of it; None unless all replicas belong to one cluster."""
 
     @property
     def exit_code(self) -> ExitCode:
@@ -237,6 +240,12 @@ def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
         unproven=len(rows) - proved,
         sessions=sum(sessions),
     )
+
+
+def only_cluster(replicas: Iterable[Replica]) -> str:
+    """The cluster to which all replicas belong; else empty."""
+    cluster_ids = {replica.cluster_id for replica in replicas}
+    return cluster_ids.pop() if len(cluster_ids) == 1 else ""
 
 
 def _of_one_origin(readings: Sequence[Reading]) -> bool:

@@ -1,0 +1,316 @@
+"""The one way into a sync check: it chooses the sources, runs them, joins their results, and remembers the outcome.
+
+Commands and screens build a `SyncRequest`, call `SyncChecks.check` and show what it returns.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, replace
+from typing import Protocol
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.alarm import alarm, time_limit_error
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable, UsageError
+from hsmctl.base.fanout import within
+from hsmctl.connection import Connection, Service
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import Memory, Observation, Scope
+from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.sync.check_sources import Sources, check_has_token, choose_sources
+from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.replica_cli_check import ReplicaCliChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.history import past_comparison, past_evidence
+from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
+from hsmctl.sync.rules.request import Requirements, SyncRequest
+from hsmctl.sync.rules.result import (
+    ComparisonResult,
+    EvidenceResult,
+    SyncResult,
+    comparison_result,
+    evidence_result,
+    with_clusters,
+    with_requirements,
+)
+from hsmctl.sync.rules.situation import READING_FAILED
+from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS, comparison_seconds, each_hsm_seconds
+from hsmctl.token.rules.key import Identity
+from hsmctl.token.rules.replica import Reading, Replica
+
+_logger = logging.getLogger(__name__)
+_PART_FOR_HSMS = 2 / 3
+"""The part of the time limit for reading single HSMs; the rest is for the evidence, should that fail."""
+
+Progress = tuple[Replica, ...] | Reading | Report
+"""What a comparison reports while it runs: its replicas, the first reading of each, and then its report."""
+
+
+class Target(Protocol):
+    """What a check is about. The service looks it up within the time limit."""
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The cluster that was named."""
+
+    def age(self) -> float:
+        """The seconds of the time limit that are used; if it stays 0, each source has the whole limit."""
+
+    def cluster(self) -> Cluster:
+        """The one cluster that is meant."""
+
+    def clusters(self) -> Sequence[Cluster]:
+        """The clusters behind the tokens that are compared."""
+
+    def replicas(self, names: Sequence[str], *, all_tokens: bool) -> tuple[Replica, ...]:
+        """The HSMs or tokens with these names; else all tokens of the context, or those of the cluster."""
+
+
+@dataclass(frozen=True, slots=True)
+class KnownTarget:
+    """A cluster that was read already, or the tokens of the context."""
+
+    connection: Connection
+    known_cluster: Cluster | None
+
+    @property
+    def cluster_id(self) -> str | None:
+        """None for the tokens."""
+        return self.known_cluster.cluster_id if self.known_cluster else None
+
+    def age(self) -> float:
+        """Each source has the whole time limit."""
+        return 0.0
+
+    def cluster(self) -> Cluster:
+        """The known cluster, else the only one."""
+        return self.known_cluster or self.connection.account.only(None)
+
+    def clusters(self) -> Sequence[Cluster]:
+        """Only that cluster."""
+        return (self.cluster(),)
+
+    def replicas(self, names: Sequence[str], *, all_tokens: bool) -> tuple[Replica, ...]:
+        """Those with these names, if there are any; refuses a cluster without an HSM."""
+        if all_tokens or self.known_cluster is None:
+            replicas = self.connection.token_replicas()
+        else:
+            replicas = self.connection.replicas(self.known_cluster)
+        if not replicas:
+            fix = Command("hsm list", cluster=SAME_CLUSTER)
+            raise Conflict("the keys cannot be read", "the cluster has no ACTIVE HSM", fix)
+        return tuple(replica for replica in replicas if not names or replica.name in names)
+
+
+class SyncChecks(Service):
+    """Checks whether the HSMs of a cluster, or several tokens, hold the same keys."""
+
+    def check(
+        self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object] = lambda _: None
+    ) -> SyncResult:
+        """Check the target as the request asks.
+
+        Raises:
+            UsageError: the options do not fit together, or not the context.
+            HsmctlError: no source answered.
+        """
+        sources = choose_sources(self.context, request, target.cluster_id)
+        if sources.each_hsm:
+            return self._each_hsm(target, request, sources)
+        if not sources.compares:
+            return self._evidence(target, request, sources.levels)
+        result = self.compare(target, request, on_progress)
+        if not sources.levels:
+            return with_requirements(result, request.requirements, self._further_users(result.report))
+        result = with_requirements(result, request.requirements, ())
+        return self._with_clusters(result, target, request, sources.levels)
+
+    def compare(
+        self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object] = lambda _: None
+    ) -> ComparisonResult:
+        """Compare HSMs or tokens over PKCS#11. Time at a password prompt does not count."""
+        began = self.clock.monotonic() - target.age()
+        sources = choose_sources(self.context, request, target.cluster_id)
+        if target.cluster_id and request.reads_tokens and not request.names:
+            check_has_token(self.context, target.cluster_id)
+        replicas = within(
+            lambda: target.replicas(request.names, all_tokens=sources.all_tokens),
+            "AWS",
+            clock=self.clock,
+            deadline=began + (request.seconds or request.shortest_seconds),
+        )
+        nonce = self.nonce(request)
+        on_progress(replicas)
+        limit = request.seconds or max(request.shortest_seconds, comparison_seconds(len(replicas), deep=request.deep))
+        memory = Memory()
+        if cluster_id := only_cluster(replicas):
+            memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
+        report = self.use(ReplicaChecks).check(
+            replicas,
+            memory,
+            seconds=max(0.0, began + limit - self.clock.monotonic()),
+            nonce=nonce,
+            on_reading=on_progress,
+            every_hsm=not request.names,
+        )
+        result = comparison_result(report)
+        self._remember_comparison(result, memory)
+        on_progress(report)
+        return result
+
+    def nonce(self, request: SyncRequest) -> bytes | None:
+        """The random number that the keys use in a deep check; None for any other.
+
+        Raises:
+            Denied: the context allows no key to be used.
+            UsageError: --yes is missing outside the lab.
+        """
+        if not request.deep:
+            return None
+        nonce = self.use(ReplicaChecks).nonce()
+        if not (request.confirmed or self.context.conveniences.sample_keys):
+            patterns = ", ".join(self.context.deep_allow)
+            raise UsageError(
+                f"{request.command} --deep",
+                f"it uses each key named {patterns} once on every HSM or token; HSMs log each use and may count it",
+                Command(request.command, cluster=None, options={"--deep": True, "--yes": True}, repeats=True),
+            )
+        return nonce
+
+    def check_cluster(
+        self,
+        cluster: Cluster,
+        levels: frozenset[EvidenceLevel],
+        host: str | None = None,
+        deadline: float | None = None,
+        *,
+        absent_users: Collection[str] = (),
+    ) -> CoverageReport:
+        """Check a cluster by these levels of evidence. It also reports the keys and users that have vanished.
+
+        `deadline` is a monotonic time. The `absent_users` are known not to exist, and do not log in.
+        """
+        checks = self.use(EvidenceChecks)
+        began = self.clock.now()
+        memory = checks.recall(cluster)
+        report = checks.read(cluster, levels, memory, host, deadline, every_user=True, absent_users=absent_users)
+        report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
+        self._remember(cluster.cluster_id, memory, report.observation)
+        report = checks.with_steps(cluster, report, memory)
+        self._record(past_evidence(report, report.observation.at if report.observation else began), frozenset())
+        return report
+
+    def read_each_hsm(
+        self, cluster: Cluster, host: str | None = None, *, seconds: float, absent_users: Collection[str] = ()
+    ) -> ComparisonResult:
+        """Compare the HSMs of a real cluster through a client host.
+
+        Raises:
+            HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
+        """
+        checks = self.use(ReplicaCliChecks)
+        logins = checks.logins(cluster, absent_users)
+        deadline = self.clock.monotonic() + seconds
+        memory = self.use(EvidenceChecks).recall(cluster)
+        try:
+            report = checks.check(cluster, host, logins, memory, deadline)
+        except HsmctlError as error:
+            details = {READING_FAILED: str(error)}
+            failure = Observation(at=self.clock.now(), scope=Scope(), details=details, is_private=True)
+            self._remember(cluster.cluster_id, memory, failure)
+            raise
+        vanished = self.use(EvidenceChecks).vanished(cluster, memory.followed_by(report.observation), deadline)
+        result = replace(comparison_result(report, vanished), each_hsm_of=cluster)
+        self._remember_comparison(result, memory)
+        return result
+
+    def _evidence(self, target: Target, request: SyncRequest, levels: frozenset[EvidenceLevel]) -> EvidenceResult:
+        """Without a time limit, a command has time for typing a password and for a host that lists many keys."""
+        deadline = self._deadline(target, request)
+        if deadline is None:
+            with alarm(EVIDENCE_SECONDS, time_limit_error):
+                return self._cluster_result(target.cluster(), levels, request.client, request.requirements, None)
+        cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
+        return self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
+
+    def _each_hsm(self, target: Target, request: SyncRequest, sources: Sources) -> SyncResult:
+        """The HSMs one by one, or else the evidence of the whole cluster."""
+        began = self.clock.monotonic() - target.age()
+        deadline = began + (request.seconds or EVIDENCE_SECONDS)
+        cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
+        deadline = began + (request.seconds or each_hsm_seconds(len(cluster.active_hsms)))
+        try:
+            seconds = (deadline - self.clock.monotonic()) * _PART_FOR_HSMS
+            result = self.read_each_hsm(cluster, request.client, seconds=seconds)
+        except HsmctlError as error:
+            return replace(self._evidence(target, request, sources.levels), not_read=error)
+        return with_requirements(result, request.requirements, self.connection.context_of(cluster).checked_users)
+
+    def _with_clusters(
+        self, result: ComparisonResult, target: Target, request: SyncRequest, levels: frozenset[EvidenceLevel]
+    ) -> ComparisonResult:
+        """Add the evidence of the clusters behind the tokens, as far as it can be read."""
+        deadline = self._deadline(target, request)
+        aws_deadline = deadline or self.clock.monotonic() + EVIDENCE_SECONDS
+        requirements = Requirements(listed_keys=request.requirements.listed_keys)
+        clusters = []
+        try:
+            for cluster in within(target.clusters, "AWS", clock=self.clock, deadline=aws_deadline):
+                cluster_result = self._cluster_result(cluster, levels, request.client, requirements, deadline)
+                clusters.append(cluster_result)
+        except HsmctlError as error:
+            return with_clusters(result, clusters, error)
+        return with_clusters(result, clusters, None)
+
+    def _cluster_result(
+        self,
+        cluster: Cluster,
+        levels: frozenset[EvidenceLevel],
+        host: str | None,
+        requirements: Requirements,
+        deadline: float | None,
+    ) -> EvidenceResult:
+        report = self.check_cluster(cluster, levels, host, deadline)
+        return evidence_result(cluster, levels, report, requirements, self.connection.context_of(cluster).checked_users)
+
+    def _deadline(self, target: Target, request: SyncRequest) -> float | None:
+        """The monotonic time by which the evidence must be read; None for a command without a time limit."""
+        if request.seconds is None and not request.in_background:
+            return None
+        return self.clock.monotonic() + (request.seconds or EVIDENCE_SECONDS) - target.age()
+
+    def _further_users(self, report: Report) -> tuple[str, ...]:
+        """The `crypto_users` of the compared clusters."""
+        cluster_ids = {reading.replica.cluster_id for reading in report.readings} - {""}
+        contexts = map(self.connection.context_of, cluster_ids)
+        return tuple(user for context in contexts for user in context.crypto_users)
+
+    def _remember_comparison(self, result: ComparisonResult, memory: Memory) -> None:
+        """Store the joined verdict, unless no replica was read."""
+        report = result.report
+        if len(report.unreadable) == len(report.readings):
+            return
+        now = self.clock.now()
+        if report.observation:
+            now = report.observation.at
+            observation = replace(report.observation, verdict=result.verdict, says=result.says)
+            self._remember(only_cluster(reading.replica for reading in report.readings), memory, observation)
+        check = replace(past_comparison(report, now), verdict=result.verdict, says=result.says, exit=result.exit_code)
+        self._record(check, frozenset(row.identity for row in report.rows))
+
+    def _remember(self, cluster_id: str, memory: Memory, observation: Observation | None) -> None:
+        """Store what was seen, for `status`, metrics and the guards."""
+        if observation:
+            remember(self.connection.history, cluster_id, memory, [observation])
+
+    def _record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
+        """Add a check to `sync history`."""
+        try:
+            self.connection.history.record(check, keys)
+        except (Unreachable, Conflict) as error:
+            _logger.warning("the check was not recorded in the history: %s", error)
