@@ -7,8 +7,9 @@ this in a process that lists many tokens. Standard library only: this file is se
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any
 
 from hsmctl.agent.ckr import Refused
@@ -21,16 +22,18 @@ SESSIONS = 4
 _PAGE = 400
 _FEW = 50
 """Objects read before a batch is sent, and objects that a single session reads alone."""
+_ReadWith = Callable[[ObjectReader, list[int]], "list[dict[str, Any] | None]"]
 
 
 def inventory(
-    module: Module, session: ModuleSession, _args: Mapping[str, Any], few: int = _FEW
+    module: Module, session: ModuleSession, args: Mapping[str, Any], few: int = _FEW
 ) -> Iterator[list[dict[str, Any]]]:
     """Every token object as `Module.batches` lists it; no session reads while a batch is sent."""
+    read_page = ObjectReader.readable_page if args.get("skip_unreadable") else ObjectReader.page
     if module.is_softhsm():
-        yield from module.batches(session, _PAGE)
+        yield from module.batches(session, _PAGE, partial(read_page, module.reader(session)))
         return
-    with _parallel_reader(module, session, few) as read:
+    with _parallel_reader(module, session, few, read_page) as read:
         yield from module.batches(session, _PAGE, read)
 
 
@@ -39,7 +42,7 @@ LISTINGS: Mapping[str, Listing] = {"inventory": inventory, "prove": prove}
 
 
 @contextmanager
-def _parallel_reader(module: Module, session: ModuleSession, few: int) -> Iterator[ReadPage]:
+def _parallel_reader(module: Module, session: ModuleSession, few: int, read_page: _ReadWith) -> Iterator[ReadPage]:
     """Read pages in parallel. The additional sessions are opened for the first long page and closed at the end."""
     from concurrent.futures import ThreadPoolExecutor  # it imports logging, which SoftHSM's listing does not need
 
@@ -53,7 +56,7 @@ def _parallel_reader(module: Module, session: ModuleSession, few: int) -> Iterat
         whole = len(page)
         shares = len(readers)
         parts = [page[whole * index // shares : whole * (index + 1) // shares] for index in range(shares)]
-        return [key for keys in pool.map(ObjectReader.page, readers, parts) for key in keys]
+        return [key for keys in pool.map(read_page, readers, parts) for key in keys]
 
     try:
         with ThreadPoolExecutor(SESSIONS) as pool:

@@ -73,6 +73,10 @@ _THROTTLED = ("CKR_FUNCTION_FAILED", "CKR_DEVICE_ERROR")
 """CloudHSM's return values above 10 certificate reads in a second for each HSM; before SDK 5.18 it does not retry."""
 _PAUSES = (0.3, 0.8, 1.1, 1.1)
 """Seconds before a throttled read is repeated."""
+_UNREADABLE = ("CKR_FUNCTION_FAILED", "CKR_GENERAL_ERROR")
+"""What a library returns for one object that it cannot read, while its session goes on."""
+_MOST_AWAITED = 3
+"""After so many unreadable objects, the read of another is not repeated."""
 _LARGE_ROOM = 32 * 1024
 """CloudHSM's largest certificate."""
 _Result = TypeVar("_Result")
@@ -113,11 +117,25 @@ class ObjectReader:
         self._flags = self._data[: len(_FLAGS)]
         self._class = self._data[-len(_UNTOUCHED) :]
         self._layouts: dict[bytes, _Layout] = {}
+        self._unreadable = 0
         self.values: dict[str, bytes | None] = {}
 
     def page(self, handles: list[int]) -> list[dict[str, Any] | None]:
         """Read several objects, in order."""
         return list(self.each(handles))
+
+    def readable_page(self, handles: list[int]) -> list[dict[str, Any] | None]:
+        """As `page`; an object that the library refuses to read has only the field `unreadable`, with the reason."""
+        listed: list[dict[str, Any] | None] = []
+        for handle in handles:
+            try:
+                listed.append(self.read(handle))
+            except Refused as refused:
+                if refused.ckr not in _UNREADABLE:
+                    raise
+                self._unreadable += 1
+                listed.append({"unreadable": refused.ckr})
+        return listed
 
     def read(self, handle: int) -> dict[str, Any] | None:
         """Read an object as a listing shows it: bytes in hex, flags as sums of BITS; None if the object is gone."""
@@ -134,7 +152,7 @@ class ObjectReader:
         return together or [self._with_retries(self._read_single, handle, code) for code in codes]
 
     def _with_retries(self, read: Callable[..., _Result], *arguments: object) -> _Result:
-        for pause in _PAUSES:
+        for pause in _PAUSES if self._unreadable < _MOST_AWAITED else ():
             try:
                 return read(*arguments)
             except Refused as refused:

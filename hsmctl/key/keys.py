@@ -58,10 +58,11 @@ class CreatedKeys:
 class Keys(Service):
     """Key operations on the replicas of one cluster or token."""
 
-    def list(self, replicas: Sequence[Replica], *, seconds: float) -> Listing:
+    def list(self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False) -> Listing:
         """List the keys of the first replica that answers; PKCS#11 shows a cluster as one token.
 
-        Each replica gets half of the remaining time, so that one that hangs does not use all of it.
+        Each replica gets half of the remaining time, so that one that hangs does not use all of it. A caller
+        that asks to `skip_unreadable` objects must show the inventory's `gap`.
 
         Raises:
             Denied: A replica refused the login; the PIN is not tried on another.
@@ -76,7 +77,9 @@ class Keys(Service):
                 return opener.look(
                     [replica],
                     share,
-                    lambda opened_replica, token: Listing(replica=opened_replica, inventory=token.inventory()),
+                    lambda opened_replica, token: Listing(
+                        replica=opened_replica, inventory=token.inventory(skip_unreadable=skip_unreadable)
+                    ),
                 )
             except (Conflict, DeviceError, Unreachable) as failed:
                 error = failed
@@ -84,10 +87,10 @@ class Keys(Service):
                     error = Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
         raise error
 
-    def list_or_ask_cli(self, replicas: Sequence[Replica], *, seconds: float) -> Listing:
+    def list_or_ask_cli(self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False) -> Listing:
         """As `list`; if no client host has the cluster's PKCS#11 library, cloudhsm-cli lists the keys."""
         try:
-            return self.list(replicas, seconds=seconds)
+            return self.list(replicas, seconds=seconds, skip_unreadable=skip_unreadable)
         except NoLibrary as no_library:
             from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
 

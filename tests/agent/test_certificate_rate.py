@@ -45,3 +45,20 @@ def test_a_read_that_never_works_is_an_error_and_no_empty_value():
     token = Throttled(0, 0x30)
     with pytest.raises(Refused, match="DEVICE_ERROR"):
         ObjectReader(token, 1, token.sleep).attributes(1, [0x011])
+
+
+def test_unreadable_objects_cost_only_themselves_and_few_pauses():
+    token = Throttled(100, 0x06)
+
+    def refuse_odd_handles(session, handle, template, count):
+        return 0x06 if handle % 2 else token(session, handle, template, count)
+
+    listed = ObjectReader(refuse_odd_handles, 1, token.sleep).readable_page(list(range(40)))
+    assert [key.get("unreadable") for key in listed] == [None, "CKR_FUNCTION_FAILED"] * 20
+    assert token.now < 10
+
+
+def test_a_failing_device_is_no_unreadable_object():
+    token = Throttled(0, 0x30)
+    with pytest.raises(Refused, match="DEVICE_ERROR"):
+        ObjectReader(token, 1, token.sleep).readable_page([1])

@@ -55,6 +55,8 @@ class KeyList:
     keys: tuple[KeyRow, ...]
     seen: int
     """Objects that this user sees, before filter and limit."""
+    unreadable: int = 0
+    """Further objects that the library found and refused to read."""
     sharing: Mapping[str, KeySharing] | None = None
     """By the keys' URIs; null if it was not asked for, is unknown, or the token is not a cluster."""
     sharing_unknown: str | None = None
@@ -132,7 +134,9 @@ def list_keys(
     if warnings and not document.keys:
         view = replace(LIST, nothing="no key is known to match the filter")
         return session.show(view, document, warnings=warnings, code=ExitCode.PARTIAL)
-    return session.show(view, document, warnings=warnings)
+    return session.show(
+        view, document, warnings=warnings, code=ExitCode.PARTIAL if document.unreadable else ExitCode.OK
+    )
 
 
 @verb("find", "hsmctl key find 'pin-*'", "hsmctl key find type:rsa attributes:extractable -o name", rare=True)
@@ -258,7 +262,9 @@ def _list(
         from hsmctl.key.commands.key_filter import KeyFilter  # a plain list does not need it
 
         key_filter = KeyFilter(choice, query, for_change=False)
-    listing = choice.session.connection.use(Keys).list_or_ask_cli(choice.replicas(), seconds=choice.seconds)
+    listing = choice.session.connection.use(Keys).list_or_ask_cli(
+        choice.replicas(), seconds=choice.seconds, skip_unreadable=True
+    )
     choice.note_answer(listing.replica)
     label = choice.label(listing.replica)
     inventory = listing.inventory
@@ -273,6 +279,8 @@ def _list(
         matched = set(matches.keys)
         matching = [row for key, row in zip(keys, rows, strict=True) if key in matched]
         warnings = matches.warnings
+    if inventory.gap:
+        warnings += (f"the list is incomplete: {inventory.gap}",)
     matching = matching[:limit]
     wants_sharing = sharing or choice.session.out.format is Format.WIDE
     sharing_by_uri = None
@@ -288,6 +296,7 @@ def _list(
         total=inventory.total,
         keys=tuple(matching),
         seen=len(rows),
+        unreadable=len(inventory.unreadable),
         sharing=sharing_by_uri,
         sharing_unknown=why,
     )

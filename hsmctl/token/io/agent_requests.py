@@ -211,7 +211,7 @@ def parse_keys(reply: Mapping[str, Any], vendor: str) -> tuple[Key, ...]:
         Malformed: A field is missing or has the wrong type.
     """
     try:
-        return tuple(_key(raw, vendor) for raw in reply["keys"])
+        return tuple(_key(raw, vendor) for raw in reply["keys"] if "unreadable" not in raw)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise Malformed(f"an invalid key in the reply: {error!r}") from error
 

@@ -192,14 +192,16 @@ class Token:
             self._vendor = str(next(self._replies("login", asked)).get("manufacturer", ""))
         self._limit = LIMIT
 
-    def inventory(self) -> Inventory:
+    def inventory(self, *, skip_unreadable: bool = False) -> Inventory:
         """Every token object the user may see, in one bulk pass.
+
+        With `skip_unreadable`, objects that the library refuses to read are only counted, unless that is all of them.
 
         Raises:
             Unreachable: it did not answer in time; the conversation is closed and no late answer is ever matched.
             DeviceError: the token refused.
         """
-        return self._list("inventory", {})
+        return self._list("inventory", {"skip_unreadable": True} if skip_unreadable else {})
 
     def prove(
         self, nonce: bytes, only: Collection[Identity] | None = None, per_second: float | None = None
@@ -260,12 +262,25 @@ class Token:
         """A listing, which arrives in several replies."""
         taken_at = self._clock.now()
         keys: list[Key] = []
+        unreadable: list[str] = []
         total: int | None = None
         with self._closing_after_errors():
             for part in self._replies(op, args):
                 keys += parse_keys(part, self._vendor)
+                unreadable += (str(raw["unreadable"]) for raw in part["keys"] if "unreadable" in raw)
                 total = part.get("total")
-        return Inventory(keys=tuple(keys), taken_at=taken_at, user=self._user, total=total, vendor=self._vendor)
+        if unreadable and not keys:
+            raise token_error(
+                self._replica, self._user, unreadable[0], "C_GetAttributeValue failed", self._library_output()
+            )
+        return Inventory(
+            keys=tuple(keys),
+            taken_at=taken_at,
+            user=self._user,
+            total=total,
+            vendor=self._vendor,
+            unreadable=tuple(unreadable),
+        )
 
     @contextmanager
     def _closing_after_errors(self) -> Iterator[None]:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from hsmctl.base.evidence import Outcome
+from hsmctl.base.text_format import counted
 from hsmctl.token.rules.key import Key
 
 CLI_ADDRESS = "cloudhsm-cli"
@@ -84,6 +85,15 @@ class Inventory:
     """All token objects on the replica, whoever owns them; None if it does not report the number."""
     vendor: str = ""
     """The manufacturer that the token reports; vendors report different attributes."""
+    unreadable: tuple[str, ...] = ()
+    """The library's error for each object that it found and refused to read."""
+
+    @property
+    def gap(self) -> str:
+        """How many objects could not be read, and why; empty if all were."""
+        if not self.unreadable:
+            return ""
+        return f"{counted(len(self.unreadable), 'object')} could not be read ({self.unreadable[0]})"
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,7 @@ class FakeToken:
         self.uses = FakeUses(self.objects)
         self.speed = FakeSpeed()
 
-    def inventory(self) -> Inventory:
+    def inventory(self, *, skip_unreadable: bool = False) -> Inventory:
         keys = tuple(self._tokens.held[self._name])
         return Inventory(keys=keys, taken_at=NOW, user=self._user, total=len(keys) + self._tokens.hidden)
 
