@@ -21,6 +21,7 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.progress import PROGRESS
+from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CLIENT, toml_hint
 from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import counted, lasting
@@ -33,12 +34,15 @@ from hsmctl.connection import Connection, is_stored
 from hsmctl.host.io.cli_answers import UnknownFormat
 from hsmctl.host.rules.client_check import judge_release
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import FULL, INCONSISTENT, UNKNOWN, Role
+from hsmctl.host.rules.user import ADMIN_NAME, FULL, INCONSISTENT, UNKNOWN, Role
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery, SelectBy
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
+from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.sync.rules.key_listing import KeyListing
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.replica import Replica
@@ -78,7 +82,7 @@ class Assumptions:
         self._end = self._clock.monotonic() + seconds
         self._hsms = [hsm.hsm_id for hsm in cluster.active_hsms]
         self._host = ""
-        self._keys: int | None = None
+        self._listing: KeyListing | None = None
         self._certificates: int | None = None
         self._library: TokenFacts | None = None
         self._login_failed = False
@@ -97,6 +101,7 @@ class Assumptions:
             "cli-answers": self._cli_answers,
             "cli-version": self._cli_version,
             "cli-keys": self._cli_keys,
+            "admin-keys": self._admin_keys,
             "each-hsm": self._each_hsm,
             "mechanisms": self._mechanisms,
             "ml-dsa": self._ml_dsa,
@@ -251,25 +256,54 @@ class Assumptions:
     def _cli_keys(self) -> Tested:
         if not self._host:
             return _not_tested("cloudhsm-cli did not answer; see cli-answers")
-        login = self._connection.stored_login(self._cluster)
-        if login is None:
+        self._login_failed = True
+        listing = self._connection.use(KeyListings).list(self._cluster, self._host, deadline=self._deadline())
+        self._login_failed = self._connection.context_of(self._cluster).user.lower() in listing.errors
+        if not listing.listed_by:
+            for error in listing.errors.values():
+                raise error
             fix = stored_login_hint(has_user=bool(self._connection.context_of(self._cluster).user))
             return _not_tested("the context has no crypto user with a stored password", fix)
-        self._login_failed = True
-        with (
-            self._connection.console.open(self._cluster.cluster_id, self._host) as console,
-            console.login(login, Role.CRYPTO_USER) as session,
-        ):
-            self._login_failed = False
-            keys, total = session.keys()
+        keys = listing.keys
         if not keys:
-            return _not_tested("no keys are visible to the crypto user")
-        if total not in (None, len(keys)):
-            return Tested(FindingLevel.WARN, f"key list returned {len(keys):,} of {total:,} keys", "try again")
-        self._keys = sum(key.token for key in keys)
+            return _not_tested("no keys are visible to the crypto users")
+        if listing.missed_keys:
+            says = f"key list returned {len(keys):,} of {len(keys) + listing.missed_keys:,} keys"
+            return Tested(FindingLevel.WARN, says, "try again")
+        self._listing = listing
         if vague := sum(key.coverage not in (FULL, INCONSISTENT) for key in keys):
             return _holds(f"key list lacks the coverage of {vague:,} of {len(keys):,} keys", holds=False)
-        return Tested(FindingLevel.OK, f"key list reports the coverage of {counted(len(keys), 'key')}")
+        scope = listing.scope
+        says = f"key list reports the coverage of {counted(len(keys), 'key')}"
+        if not scope.complete:
+            says += f"; the keys of {counted(len(scope.unlisted_users), 'crypto user')} were not listed"
+        return Tested(FindingLevel.OK, says, scope.fix, detail=scope.line)
+
+    def _admin_keys(self) -> Tested:
+        """AWS does not say whether an admin's `key list` has the keys of every user. Nothing depends on it."""
+        listing = self._listing
+        if listing is None or all(key.object_class == ObjectClass.PUBLIC for key in listing.keys):
+            return _not_tested("no private or secret keys were listed; see cli-keys")
+        cluster_id = self._cluster.cluster_id
+        if not is_stored(self._connection.context_of(self._cluster).password_source(ADMIN_NAME)):
+            return _not_tested("the password of the admin is not stored")
+        login = Login(ADMIN_NAME, self._connection.asked(Prompt(PromptKind.PASSWORD, ADMIN_NAME), cluster_id))
+        with (
+            self._connection.console.open(cluster_id, self._host) as console,
+            console.login(login, Role.ADMIN) as session,
+        ):
+            keys, _ = session.keys(verbose=False)
+        expected = listing.scope.listed_keys if listing.scope.complete else listing.counted_keys
+        if expected is None:
+            return _not_tested("the number of all keys is unknown; see metrics")
+        if len(keys) < expected:
+            says = f"an admin lists {len(keys):,} of {counted(expected, 'key')}; hsmctl does not depend on it"
+            return Tested(FindingLevel.WARN, says)
+        return Tested(FindingLevel.OK, f"an admin lists every key ({len(keys):,})")
+
+    def _deadline(self) -> float:
+        """When a test must have read what it needs."""
+        return min(self._end, self._clock.monotonic() + _SECONDS) - 1
 
     def _each_hsm(self) -> Tested:
         if not self._host:
@@ -280,8 +314,7 @@ class Assumptions:
         with self._connection.console.open(self._cluster.cluster_id, self._host) as console:
             entry = console.configuration().of(self._cluster.cluster_id)
             address = hsms[0].addresses_for(entry.addresses if entry else ())[0]
-            deadline = min(self._end, self._clock.monotonic() + _SECONDS) - 1
-            with console.isolated(()).open(hsms[0].hsm_id, address, deadline) as session:
+            with console.isolated(()).open(hsms[0].hsm_id, address, self._deadline()) as session:
                 listed = len(session.serials)
         if listed != 1:
             says = f"cloudhsm-cli lists {counted(listed, 'HSM')} although it reaches only one"
@@ -332,17 +365,18 @@ class Assumptions:
         return _holds(f"the library {'lists' if signs else 'lacks'} {_ML_DSA[1]}", holds=signs)
 
     def _key_counts(self) -> Tested:
-        keys = self._keys
-        certificates = self._certificates
-        if keys is None:
+        if self._listing is None:
             return _not_tested("no keys were listed; see cli-keys")
+        scope = self._listing.scope
+        keys = scope.listed_keys
+        certificates = self._certificates
         counts = {int(values[-1].value) for values in self._samples(KEY_METRIC).values()}
         if len(counts) != 1:
             return _not_tested(
                 "the HSMs report different key counts, or none", Command("sync check", cluster=SAME_CLUSTER)
             )
         (count,) = counts
-        says = f"CloudWatch counts {count:,}, and the crypto user sees {counted(keys, 'key')}"
+        says = f"CloudWatch counts {count:,}, and the crypto users see {counted(keys, 'key')}"
         if count < keys:
             return Tested(FindingLevel.WARN, says, "if keys are new, wait 10 minutes; otherwise: " + _REPORT)
         if count == keys:
@@ -351,7 +385,9 @@ class Assumptions:
         if certificates and count == keys + certificates:
             says += f" and {counted(certificates, 'certificate')}, so a missing certificate looks like a missing key"
             return Tested(FindingLevel.WARN, says)
-        return _not_tested(f"{says}; the others may belong to other users")
+        if not scope.unlisted:
+            return Tested(FindingLevel.WARN, says, "if keys were just deleted, wait 10 minutes; otherwise: " + _REPORT)
+        return _not_tested(f"{says}; the others may belong to users that were not listed", scope.fix)
 
 
 def _holds(says: str, *, holds: bool) -> Tested:
@@ -361,7 +397,7 @@ def _holds(says: str, *, holds: bool) -> Tested:
 
 
 def _not_tested(why: str, fix: str = "") -> Tested:
-    return Tested(FindingLevel.UNKNOWN, f"not tested: {why}", fix)
+    return Tested(FindingLevel.UNKNOWN, "not tested: " + why, fix)
 
 
 def _result(outcome: Outcome[Tested]) -> Tested:

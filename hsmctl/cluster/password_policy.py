@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, Statement
 from hsmctl.base.secret import PENDING_SUFFIX, REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.base.secret_names import without_version
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import every_variant, filled
-from hsmctl.host.rules.user import KMS_USER
+from hsmctl.host.rules.user import ADMIN_NAME, KMS_USER
 
 _SETTERS = (PolicyRole.PROVISIONER, PolicyRole.KMS, PolicyRole.BREAK_GLASS)
 _SECRET_READ = ("secretsmanager:GetSecretValue",)
@@ -22,16 +22,24 @@ _SECRET_WRITE = (
 
 
 def password_statements(
-    role: PolicyRole, scope: PolicyScope, context: Context, sinks: Sequence[Source] = ()
+    role: PolicyRole,
+    scope: PolicyScope,
+    context: Context,
+    sinks: Sequence[Source] = (),
+    crypto_users: Collection[str] = (),
 ) -> Iterator[Statement]:
     """What a role needs for the passwords that are in AWS; the `sinks` can be read and saved.
 
-    Every role that uses keys reads the crypto users' passwords. A provisioner reads and saves all of them, break-glass
-    reads all, and the role kms reads all and saves that of kmsuser. That holds for every cluster.
+    Every role that uses keys reads the passwords of the context's crypto users and of these further `crypto_users`. A
+    provisioner reads and saves all passwords, break-glass reads all, and the role kms reads all and saves that of
+    kmsuser. That holds for every cluster.
     """
     clusters = [filled(variant, "*") for variant in every_variant(context)]
     saved_sources = [source for settings in clusters for source in _sources_to_save(role, settings)]
-    read_sources = [*(source for settings in clusters for source in _sources_to_read(role, settings)), *sinks]
+    read_sources = [
+        *(source for settings in clusters for source in _sources_to_read(role, settings, crypto_users)),
+        *sinks,
+    ]
 
     def arns(kind: SourceKind, sources: Sequence[Source | None], suffix: str = "") -> tuple[str, ...]:
         of_kind = [source for source in sources if source and source.kind is kind]
@@ -57,10 +65,21 @@ def password_statements(
             yield Statement(sid=sid, actions=actions, resources=resources)
 
 
-def _sources_to_read(role: PolicyRole, context: Context) -> Iterator[Source | None]:
+def users_of_unknown_role(role: PolicyRole, context: Context) -> set[str]:
+    """Those under `passwords` whose secrets the role needs if they are crypto users, and must not get if admins."""
+    if role is PolicyRole.BACKUP or role in _SETTERS:
+        return set()
+    users = set()
+    for settings in every_variant(context):
+        known = {ADMIN_NAME, KMS_USER, *map(str.lower, settings.crypto_users)}
+        users |= {user for user, source in settings.passwords.items() if source.in_aws} - known
+    return users
+
+
+def _sources_to_read(role: PolicyRole, context: Context, crypto_users: Collection[str]) -> Iterator[Source | None]:
     if role is not PolicyRole.BACKUP:
         yield context.password
-        yield from (context.passwords.get(user.lower()) for user in context.crypto_users)
+        yield from (context.passwords.get(user.lower()) for user in (*context.crypto_users, *crypto_users))
         yield from (token.password for token in context.tokens)
     if role in _SETTERS:
         yield from context.passwords.values()

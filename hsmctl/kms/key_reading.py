@@ -17,6 +17,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
+from hsmctl.host.rules.user import KMS_USER
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, key_reference
@@ -24,6 +25,7 @@ from hsmctl.kms.rules.key_list import Backing, KmsKeyList, compared, imported_en
 from hsmctl.kms.rules.usage import KmsKeyUsage, LastUse, callers
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
+from hsmctl.sync.key_listing import KeyListings
 from hsmctl.token.rules.key import is_kms_label
 
 _SECONDS = 600.0
@@ -138,12 +140,15 @@ class KmsKeyReader(Service):
         with self.use(Admins).logged_in(access) as (console, session):
             (keys, total) = session.keys()
             connected = len(console.hsms())
+        references = {key.label: key.reference for key in keys if is_kms_label(key.label)}
+        # AWS does not say whether an admin lists the keys of other users; a backing key or the count shows that.
+        lists_all = bool(references) or self.use(KeyListings).counted_keys(cluster) == len(keys)
         gaps = {
             f"{console.host} is connected to {counted(connected, 'HSM')} only": connected < cluster.member_count,
             f"the cluster listed {len(keys)} of {total} keys": total not in (None, len(keys)),
             f"the cluster lists no keys for {access.admin}": not keys,
+            f"{access.admin} may not see the keys of {KMS_USER}": not lists_all,
         }
-        references = {key.label: key.reference for key in keys if is_kms_label(key.label)}
         return references, next((gap for gap, applies in gaps.items() if applies), "")
 
     def _whose(self, arn: str, store: KeyStore, here: str) -> Backing:

@@ -17,7 +17,6 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, Quota
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service
-from hsmctl.host.rules.user import Role
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.rules.capacity import LEAST_DAYS, Days, LimitUse, by_day, measured
 from hsmctl.recovery.rules.finding import MORE_QUOTA, OK, UNKNOWN, WARN
@@ -26,9 +25,10 @@ from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import RECENT, Observation, Scope
 from hsmctl.status.rules.asymmetric_keys import count_asymmetric
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.sync.rules.evidence.observed import count_keys
-from hsmctl.token.login import Login
+from hsmctl.sync.rules.key_listing import KeyListing
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 _NOW = timedelta(minutes=15)
@@ -87,37 +87,36 @@ class Capacities(Service):
         return int(max(now)), by_day(past)
 
     def _asymmetric(self, cluster: Cluster, base: LimitUse) -> LimitUse:
-        """No metric counts them. Keys that the crypto user cannot see may all be asymmetric."""
+        """No metric counts them. Keys that were not listed may all be asymmetric."""
         total, _ = self._metric(cluster, KEY_METRIC)
         bound = measured(replace(base, note="at most this many; the count includes symmetric keys"), total)
         if bound.level is OK:
             return bound
         memory = self.use(EvidenceChecks).recall(cluster)
-        listings = [look for look in memory.observations if self.clock.now() - look.at <= RECENT]
-        if login := self.connection.stored_login(cluster):
-            listing = self._list_keys(cluster, login)
-            remember(self.connection.history, cluster.cluster_id, memory, [listing])
-            listings.append(listing)
-        count = count_asymmetric(listings, total)
+        looks = [look for look in memory.observations if self.clock.now() - look.at <= RECENT]
+        listing = KeyListing()
+        if self.connection.host_names(cluster):
+            listing = self.use(KeyListings).list(cluster)
+        if listing.listed_by:
+            # A look that only counts the keys, and so closes no problem.
+            key_count = count_keys(key.object_class for key in listing.keys if key.token)
+            looks.append(Observation(at=self.clock.now(), scope=Scope(), key_count=key_count))
+            remember(self.connection.history, cluster.cluster_id, memory, looks[-1:])
+        count = count_asymmetric(looks, total)
         if count is None:
+            for error in listing.errors.values():
+                raise error
             fix = stored_login_hint(has_user=bool(self.connection.context_of(cluster).user))
             return replace(base, note="only a crypto user can count them", fix=fix)
-        seen = count.listed
-        hidden = count.unlisted
-        use = measured(replace(base, note=f"lower bound ({hidden:,} keys are not visible)" if hidden else ""), seen)
-        if use.level is OK and measured(base, seen + hidden).level is not OK:
-            return replace(use, level=UNKNOWN)
+        note = ""
+        if listing.listed_by:
+            note = listing.scope.line
+        elif count.unlisted:
+            note = f"lower bound ({count.unlisted:,} keys are not visible)"
+        use = measured(replace(base, note=note), count.listed)
+        if use.level is OK and measured(base, count.listed + count.unlisted).level is not OK:
+            return replace(use, level=UNKNOWN, fix=listing.scope.fix or use.fix)
         return use
-
-    def _list_keys(self, cluster: Cluster, login: Login) -> Observation:
-        """A look that only counts the keys, and so closes no problem."""
-        with (
-            self.connection.console.open(cluster.cluster_id) as console,
-            console.login(login, Role.CRYPTO_USER) as session,
-        ):
-            keys = [key for key in session.keys()[0] if key.token]
-        key_count = count_keys(key.object_class for key in keys)
-        return Observation(at=self.clock.now(), scope=Scope(), key_count=key_count)
 
     def _region_hsms(self, cluster: Cluster, base: LimitUse) -> LimitUse:
         used = sum(len(existing_hsms(each)) for each in self.plane.clusters())

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.command_run import Ran, hsmctl
+from support.sync.applications import context_with_passwords, hold_keys, owned_key
 from support.world import ACCOUNT, CLUSTER, HSMS, World, aws_context
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
@@ -66,6 +67,19 @@ def test_a_refused_password_is_not_tried_on_the_library(world: World, tmp_path: 
     found = results(doctor(world, tmp_path, password="wrong horse"))
     assert world.consoles.cluster.attempts == ["crypto_user"]
     assert found["mechanisms"] == ("unknown", "not tested: the login failed; see cli-keys")
+
+
+@pytest.mark.parametrize(("lists_keys", "level"), [(True, "ok"), (False, "warn")])
+def test_whether_an_admin_lists_every_key_is_tested_and_fails_nothing(world, tmp_path, lists_keys, level):
+    hold_keys(world, owned_key(1, "own", "crypto_user"), owned_key(2, "cards", "payments"))
+    world.consoles.cluster.admin_lists_keys = lists_keys
+    context = context_with_passwords(tmp_path, "admin")
+    out = tmp_path / "report.json"
+    ran = hsmctl(world, "doctor", "-o", "json", "--out", str(out), context=context, folder=tmp_path / "state")
+    assert ran.code == ExitCode.OK
+    assert results(ran)["admin-keys"][0] == level
+    assert "Covers 1 of 2 keys. The other one, of payments," in results(ran)["cli-keys"][1]
+    assert "payments" not in out.read_text()
 
 
 def test_the_report_has_the_denied_action_but_no_name_or_id(world: World, tmp_path: Path) -> None:

@@ -62,7 +62,8 @@ def test_asymmetric_keys_are_counted_if_they_could_be_near_their_limit(tmp_path,
     file.touch(0o600)
     file.write_text("correct horse")
     world.estate.keys = dict.fromkeys(HSMS, (3_000,))
-    world.consoles.cluster.keys = (reported(1),) * secret + (reported(2, object_class="private-key"),) * 10
+    private_keys = [reported(number, object_class="private-key") for number in range(10)]
+    world.consoles.cluster.keys = (*map(reported, range(10, 10 + secret)), *private_keys)
     found = limits(world, context=replace(lab_context(), password=Source(SourceKind.FILE, (str(file),))))
     assert (found["asymmetric keys"]["used"], found["asymmetric keys"]["level"]) == (10, level)
 

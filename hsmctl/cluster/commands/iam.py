@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import logging
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import ip_network
 
@@ -20,17 +22,23 @@ from hsmctl.aws.iam_policy import (
     state_statements,
 )
 from hsmctl.aws.partition import partition_of
-from hsmctl.base.errors import UsageError
+from hsmctl.base.alarm import stopped_after
+from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.secret import aws_source
+from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.clusters import PLACEHOLDER
 from hsmctl.base.state_url import state_url
+from hsmctl.base.text_format import some
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.cluster.password_policy import password_statements
+from hsmctl.cluster.password_policy import password_statements, users_of_unknown_role
 from hsmctl.cluster.rules.iam_warnings import policy_warnings
+from hsmctl.host.rules.user import Role
 
+_logger = logging.getLogger(__name__)
+_USER_LIST_SECONDS = 15.0
 _PRIVATE_NETWORKS = tuple(
     map(ip_network, ("10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"))
 )
@@ -112,7 +120,10 @@ def show_policy(
     sink_sources = [source for source in map(aws_source, patterns) if source]
     if len(sink_sources) < len(sinks):
         raise UsageError("--sink", "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")
-    for_passwords = password_statements(PolicyRole(role), scope, session.stored.context, sink_sources)
+    unsure_users = users_of_unknown_role(PolicyRole(role), session.stored.context)
+    hsm_roles = _hsm_roles(session) if unsure_users else {}
+    crypto_users = {user for user in unsure_users if hsm_roles.get(user) == {Role.CRYPTO_USER}}
+    for_passwords = password_statements(PolicyRole(role), scope, session.stored.context, sink_sources, crypto_users)
     other_accounts = session.stored.context.accounts
     role_arns = [entry.role_arn(partition, other) for other, entry in other_accounts.items() if entry.role]
     statements = (*policy(PolicyRole(role), scope), *for_passwords, *account_statements(PolicyRole(role), role_arns))
@@ -125,10 +136,33 @@ def show_policy(
         statements = (*statements, *state_statements(PolicyRole(role), scope, url, state_key))
     statements = (*statements, *network_statements(statements, [_network(network) for network in networks]))
     warnings = tuple(policy_warnings(PolicyRole(role), scope))
+    if unknown_users := sorted(unsure_users - hsm_roles.keys()):
+        warnings += (
+            f"the policy leaves out the passwords of {some(unknown_users)}, who may be admins; "
+            "to include those of crypto users, name them in the setting crypto_users",
+        )
     return session.show_local(POLICY, Policy(role=role, statements=statements), warnings=warnings)
 
 
 noun = Noun("iam", "Print IAM policies.", show_policy)
+
+
+def _hsm_roles(session: Session) -> Mapping[str, set[str]]:
+    """The roles that each user has in the context's clusters; empty unless client hosts list the users of all."""
+    roles: dict[str, set[str]] = {}
+    if not has_client_host(session.stored.context):
+        return roles
+    try:
+        with stopped_after(_USER_LIST_SECONDS):
+            for cluster in session.account().clusters():
+                if cluster.state.in_service and session.connection.host_names(cluster):
+                    with session.connection.console.open(cluster.cluster_id) as console:
+                        for user in console.users():
+                            roles.setdefault(user.name, set()).add(user.role)
+    except HsmctlError as error:
+        _logger.info("the users of the clusters were not read: %s", error)
+        return {}
+    return roles
 
 
 def _network(text: str) -> str:

@@ -67,6 +67,8 @@ class MemoryCluster:
     """PEM and HSMs of each trust anchor, by reference."""
     enforced: MtlsEnforcement = MtlsEnforcement.NONE
     keys: tuple[ReportedKey, ...] = ()
+    admin_lists_keys: bool = True
+    """Whether an admin lists the keys of every user, or none; the documentation does not say."""
     attempts: list[str] = field(default_factory=list)
     """The user of every login attempt."""
     cut_after: int | None = None
@@ -207,7 +209,9 @@ class MemorySession:
         self._approved(QuorumTopic.CLUSTER, approval)
         self._cluster.enforced = level
 
-    def keys(self, only: Mapping[str, str] | None = None) -> tuple[tuple[ReportedKey, ...], int | None]:
+    def keys(
+        self, only: Mapping[str, str] | None = None, *, verbose: bool = True
+    ) -> tuple[tuple[ReportedKey, ...], int | None]:
         wanted = (only or {}).items()
         visible = filter(self._sees, self._cluster.keys)
         listed = ((key, {"key-reference": key.reference, **key.attributes}) for key in visible)
@@ -216,6 +220,8 @@ class MemorySession:
 
     def _sees(self, key: ReportedKey) -> bool:
         """A key whose owner is no user of the cluster belongs to whoever asks."""
+        if self._user == "admin":
+            return self._cluster.admin_lists_keys
         has_owner = any(owner in users for owner in key.owners for users in self._cluster.users.values())
         return not has_owner or key.object_class == "public-key" or self._user in (*key.owners, *key.shared)
 
