@@ -128,6 +128,11 @@ class DeviceError(HsmctlError):
         super().__init__(what, why, hint)
         self.ckr = ckr
 
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether a library may return this after the HSM has made the change."""
+        return self.ckr in ("CKR_DEVICE_ERROR", "CKR_DEVICE_REMOVED", "CKR_SESSION_CLOSED")
+
 
 def described(description: Mapping[str, Any]) -> HsmctlError:
     """Restore an error from the document of another process."""

@@ -40,8 +40,6 @@ _MOST_CHECKS = 3
 
 _CERTAIN_FAILURES = (Conflict, Denied, DeviceError, UsageError)
 """After these errors an attempt certainly changed nothing; after any other error that is unknown."""
-_BROKEN_CONNECTION = ("CKR_DEVICE_ERROR", "CKR_DEVICE_REMOVED", "CKR_SESSION_CLOSED")
-"""A library may return these after the HSM has made the change."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,7 +188,7 @@ class OperationRun:
         try:
             return (yield from self._follow(record.number, record.step, run(record.step, results), expires))
         except HsmctlError as error:
-            is_cut_off = isinstance(error, DeviceError) and error.ckr in _BROKEN_CONNECTION
+            is_cut_off = isinstance(error, DeviceError) and error.is_cut_off
             certain = isinstance(error, _CERTAIN_FAILURES) and not is_cut_off and not record.changed
             self._record("step-failed", number=record.number, error=str(error), certain=certain)
             if isinstance(error, OperationFailed):

@@ -24,9 +24,11 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
+from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import ClusterAttributes
 from hsmctl.key.cluster_keys import ClusterKeys
+from hsmctl.key.key_problems import KeyProblems, cluster_of
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
@@ -221,6 +223,7 @@ class KeyChange(Service):
 
         Raises:
             Conflict: No object matches, or several do.
+            UsageError: cloudhsm-cli cannot be given the label.
         """
         if wanted.keys() != {"label"}:  # CloudHSM's library does rename certificates
             self._check_changeable(scope)
@@ -245,7 +248,22 @@ class KeyChange(Service):
             _irreversible_warning(wanted),
             _unchanged_halves(unchanged_halves, "not changed"),
         )
-        return self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
+        label_checks: tuple[Precondition, ...] = ()
+        if isinstance(label := wanted.get("label"), bytes):
+            label_checks = self.label_checks(replica, [(key.identity.object_class, label) for key in changed])
+        plan = self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
+        return replace(plan, preconditions=(*label_checks, *plan.preconditions))
+
+    def label_checks(self, replica: Replica, labels: Sequence[tuple[ObjectClass, bytes]]) -> tuple[Precondition, ...]:
+        """The failed checks of labels that objects of these classes are to get by renaming.
+
+        Raises:
+            UsageError: cloudhsm-cli cannot be given a label.
+        """
+        for object_class, label in labels:
+            if replica.cluster_id and object_class is not ObjectClass.CERTIFICATE:
+                cli_label(label)
+        return self.use(KeyProblems).kept_labels(cluster_of(replica), labels)
 
     def make_plan(
         self,
@@ -406,7 +424,7 @@ class KeyChange(Service):
                 return False
             return finding.key.label == text(key.identity.label)
 
-        if cluster_id := replica.cluster_id or replica.expected_cluster:
+        if cluster_id := cluster_of(replica):
             remember_deletion(self.connection.history, cluster_id, self.clock.now(), is_deleted)
         return {}
 

@@ -10,13 +10,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, Partial
 from hsmctl.base.evidence import Grade
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import printable, shell_word
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.connection import Service
+from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, HsmUser, Role
@@ -117,18 +118,13 @@ def _cli_value(name: str, value: Value) -> str:
     """A value in the form that cloudhsm-cli expects.
 
     Raises:
-        UsageError: The label is not UTF-8.
+        UsageError: As in `cli_label`.
     """
     if not isinstance(value, bytes):
         return str(value).lower()
-    try:
-        if name == "id":
-            return f"0x{value.hex()}"
-        return value.decode()
-    except UnicodeDecodeError as error:
-        raise UsageError(
-            f"invalid label {text(value)}", "cloudhsm-cli accepts only UTF-8", "choose another label"
-        ) from error
+    if name == "id":
+        return f"0x{value.hex()}"
+    return cli_label(value)
 
 
 def _key_of_step(listed: Reports, step: Step) -> ReportedKey:

@@ -26,6 +26,7 @@ from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.key_pairs import public_key_of
+from hsmctl.key.key_problems import KeyProblems, cluster_of
 from hsmctl.key.new_keys import narrowed, rejected
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.refusals import explained_storage
@@ -111,6 +112,7 @@ class KeyCopy(Service):
             )
         objects = (*chosen, *public_keys_of(chosen, source_content.keys))
         name = plan_names(source_content.keys)
+        labels = [(key.identity.object_class, key.identity.label) for key in objects]
         noun = "objects" if len(objects) > 1 else "object"
         return Plan(
             title=f"copy {len(objects)} {noun} to {target.replica.name}",
@@ -132,6 +134,7 @@ class KeyCopy(Service):
                 *check_copyable(objects, source_content.keys),
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).for_replica(target.replica)),
                 *check_keys(objects, target_content.keys),
+                *self.use(KeyProblems).kept_labels(target.cluster_id or cluster_of(target.replica), labels),
             ),
             warnings=tuple(
                 f"the private key {key.identity} is not copied; to copy the whole pair, name it too"

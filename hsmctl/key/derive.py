@@ -12,6 +12,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.creation import creating
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.new_keys import check_name_is_free, narrowed
 from hsmctl.key.refusals import explained_use
@@ -133,11 +134,12 @@ class KeyDerive(Service):
         break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> Key:
-            check_name_is_free(token, replica, wanted, ObjectClass.SECRET)
+            check_name_is_free(self.connection, token, replica, wanted, ObjectClass.SECRET)
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(key.identity)}
             self.journal.append("key-derive", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
-            with explain_unsupported(token, f"{replica.name} does not support HKDF", [mechanism.name], DERIVES):
+            what = f"{replica.name} does not support HKDF"
+            with creating(wanted.label), explain_unsupported(token, what, [mechanism.name], DERIVES):
                 return narrowed(token, token.uses.derive(key, mechanism, template), template)
 
         return self.connection.token_opener.change(replicas, seconds, work)

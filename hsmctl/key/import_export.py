@@ -11,6 +11,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.creation import creating
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_pairs import shown_public_key
 from hsmctl.key.new_key_access import NewKeyAccess
@@ -79,12 +80,13 @@ class KeyImportExport(Service):
         break_glass = self.connection.check_may_write()
 
         def work(replica: Replica, token: Token) -> tuple[Key, ...]:
-            check_name_is_free(token, replica, wanted, imported.object_class)
+            check_name_is_free(self.connection, token, replica, wanted, imported.object_class)
             _check_same_pair(replica, token, imported, wanted)
             self.use(TransportKeys).delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
             with (
+                creating(wanted.label),
                 _certificates_stored(replica, token, imported, wanted) as certificates,
                 explained_storage(replica, token, imported.object_class),
                 self._public_half(replica, token, imported, wanted),

@@ -9,13 +9,15 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.connection import Service
+from hsmctl.key.creation import creating, is_uncertain
+from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.refusals import generate_or_explain
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.sync.key_coverage import Coverage, KeyCoverage
 from hsmctl.token.login import Login
 from hsmctl.token.replicas import NoLibrary
-from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
+from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, ObjectClass, check_spec, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.token_opener import no_hsm_error, time_share
@@ -126,11 +128,16 @@ class Keys(Service):
         deadline = self.clock.monotonic() + seconds
         if not allow_duplicate:
             self._check_name(spec, replicas, seconds)
+            self.use(KeyProblems).check_label(replicas[0], ObjectClass.SECRET, spec.label)
         where = {"on": replicas[0].name, "cluster_id": replicas[0].cluster_id or None}
         self.journal.append("key-generate", {"spec": spec, **where, "break_glass": break_glass})
         keys = self._make(replicas[0], login, spec, access, deadline)
-        created = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
-        self.journal.append("key-generated", {"label": spec.label, "seen_on": created.seen_on})
+        seen_on: tuple[str, ...] = (replicas[0].name,)
+        try:
+            created = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
+            seen_on = created.seen_on
+        finally:
+            self.journal.append("key-generated", {"label": spec.label, "seen_on": seen_on})
         return created
 
     def _check_name(self, spec: KeySpec, replicas: Sequence[Replica], seconds: float) -> None:
@@ -162,21 +169,16 @@ class Keys(Service):
         """Create the objects, and record in the journal whether they exist or whether that is unknown."""
         request_sent = False
         try:
-            with self.connection.tokens.open(replica, login, deadline) as token:
+            with self.connection.tokens.open(replica, login, deadline) as token, creating(spec.label):
                 request_sent = True
                 if access.has_quorum:
                     from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
 
                     return narrowed_to_spec(token, self.use(NewKeyAccess).generate(replica, token, spec, access), spec)
                 return narrowed_to_spec(token, generate_or_explain(replica, token, spec), spec)
-        except HsmctlError as error:
-            unknown = request_sent and isinstance(error, Unreachable)
-            kind = "key-generate-unknown" if unknown else "key-not-generated"
-            self.journal.append(kind, {"label": spec.label, "error": str(error)})
-            if unknown:
-                raise Unreachable(
-                    error.what, f"{error.why}; the key may have been created", Command("key list", cluster=SAME_CLUSTER)
-                ) from error
+        except (HsmctlError, KeyboardInterrupt) as error:
+            kind = "key-generate-unknown" if request_sent and is_uncertain(error) else "key-not-generated"
+            self.journal.append(kind, {"label": spec.label, "error": str(error) or "interrupted"})
             raise
 
     def seen(self, keys: tuple[Key, ...], replicas: Sequence[Replica], *, seconds: float) -> CreatedKeys:

@@ -11,6 +11,8 @@ from contextlib import suppress
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError
+from hsmctl.connection import Connection
+from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.rights import as_words, excess_rights, rights_of_spec
 from hsmctl.token.io.agent_tokens import Token
@@ -68,11 +70,13 @@ def _deleted(token: Token, key: Key) -> bool:
     return True
 
 
-def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, object_class: ObjectClass) -> None:
+def check_name_is_free(
+    connection: Connection, token: Token, replica: Replica, wanted: ImportOptions, object_class: ObjectClass
+) -> None:
     """Reject a label or id that another object of the same class has: the two could not be told apart.
 
     Raises:
-        Conflict: The label or id is already in use.
+        Conflict: The label or id is already in use, or a missing key keeps the label.
     """
     if wanted.allow_duplicate:
         return
@@ -89,3 +93,4 @@ def check_name_is_free(token: Token, replica: Replica, wanted: ImportOptions, ob
                     f"{replica.name} has {key.algorithm} {key.identity}",
                     "choose another, or use --allow-duplicate",
                 )
+    connection.use(KeyProblems).check_label(replica, object_class, wanted.label)

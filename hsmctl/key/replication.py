@@ -27,6 +27,7 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
+from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.rules import replication as rules
 from hsmctl.key.rules.replication import ClusterContent, key_name
 from hsmctl.token.login import Login
@@ -109,6 +110,8 @@ class KeyReplication(Service):
             preconditions += blocked.values()
         else:
             warnings = _left_out(blocked, source, user)
+        labels = [(key.object_class, key.label.encode(errors="surrogateescape")) for key in keys]
+        preconditions += self.use(KeyProblems).kept_labels(route.clone, labels, {key.reference for key in keys})
         preconditions += rules.check_users(needed, source, clone)
         if users or foreign_keys:
             preconditions += [rules.check_admin(route.admin, content) for content in (source, clone)]

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import ADD_CLIENT, SET_TOKEN_CLUSTER
 from hsmctl.change.operations import Reader, Runner, check_preconditions
@@ -20,6 +20,7 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
 from hsmctl.key.change import ChangeScope, KeyChange, change_uses
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference
+from hsmctl.key.key_problems import KeyProblems, cluster_of
 from hsmctl.key.keys import Keys
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import narrowed_to_spec
@@ -129,7 +130,8 @@ class KeyRotation(Service):
             why=why,
             fix=OptionAdvice("choose another --label", in_window="choose another label in the form"),
         )
-        preconditions = (free, *access.preconditions)
+        kept = self.use(KeyProblems).kept_labels(cluster_of(replica), [(shared.object_class, spec.label)])
+        preconditions = (free, *kept, *access.preconditions)
         if disable:
             disabling = self._disabling(scope, old, seconds)
             same_users = []
@@ -155,6 +157,7 @@ class KeyRotation(Service):
 
         Raises:
             Conflict: As in `plan`.
+            UsageError: cloudhsm-cli cannot be given one of the labels.
         """
 
         def look(replica: Replica, token: Token) -> tuple[tuple[Key, ...], bool]:
@@ -164,17 +167,6 @@ class KeyRotation(Service):
 
         encoded = old_label.encode(errors="surrogateescape")
         old_halves, is_taken = self.connection.token_opener.look(scope.replicas, seconds, look)
-        rotation = self.plan(scope, name, f"hsmctl-rotating-{secrets.token_hex(4)}", disable=False, seconds=seconds)
-        renaming = self.use(KeyChange).plan_set(
-            scope, lambda keys: [key for key in keys if key in old_halves], {"label": encoded}, seconds=seconds
-        )
-        create = rotation.steps[0]
-        labels = {half.identity.object_class: half.identity.label for half in old_halves}
-        old = old_halves[0].identity
-        take_over = [
-            _rename_step(create, identity, labels.get(identity.object_class, old.label), scope.bundle)
-            for identity in new_identities(spec_of_inputs(create.inputs))
-        ]
         free = Precondition(
             what=f"the label {old_label} is free",
             problem=f"cannot rename the old key to {old_label}",
@@ -184,6 +176,27 @@ class KeyRotation(Service):
         )
         if free.holds:
             free = replace(free, why="")
+        if not encoded:
+            free.check()
+        rotation = self.plan(scope, name, f"hsmctl-rotating-{secrets.token_hex(4)}", disable=False, seconds=seconds)
+        renaming = self.use(KeyChange).plan_set(
+            scope, lambda keys: [key for key in keys if key in old_halves], {"label": encoded}, seconds=seconds
+        )
+        create = rotation.steps[0]
+        labels = {half.identity.object_class: half.identity.label for half in old_halves}
+        old = old_halves[0].identity
+        identities = new_identities(spec_of_inputs(create.inputs))
+        new_labels = {identity: labels.get(identity.object_class, old.label) for identity in identities}
+        take_over = [_rename_step(create, identity, label, scope.bundle) for identity, label in new_labels.items()]
+        try:
+            label_checks = self.use(KeyChange).label_checks(
+                scope.replicas[0], [(identity.object_class, label) for identity, label in new_labels.items()]
+            )
+        except UsageError as error:
+            fix = "give the new key another label: " + Command(
+                "key rotate", name.text, cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}
+            )
+            raise UsageError(f"the new key cannot take over the label {old}", error.why, fix) from error
         warning = (
             f"what the old key encrypted, wrapped or signed then needs {old_label}, "
             "and its certificates do not fit the new key"
@@ -192,7 +205,7 @@ class KeyRotation(Service):
             rotation,
             title=f"rotate {old} and rename the old key to {old_label}",
             steps=(*rotation.steps, *take_over, *renaming.steps),
-            preconditions=(free, *rotation.preconditions, *renaming.preconditions),
+            preconditions=(free, *label_checks, *rotation.preconditions, *renaming.preconditions),
             warnings=(*rotation.warnings[:-1], warning),  # the last one advises to switch programs to the new label
         )
 

@@ -11,6 +11,7 @@ from hsmctl.base.errors import DeviceError
 from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.creation import creating
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import check_name_is_free, narrowed
 from hsmctl.key.refusals import explained_use, missing_attributes_error
@@ -155,7 +156,7 @@ class KeyWrapping(Service):
         content = options.iv + binary_of(data)
 
         def work(replica: Replica, token: Token) -> tuple[Key, str]:
-            check_name_is_free(token, replica, wanted, object_class)
+            check_name_is_free(self.connection, token, replica, wanted, object_class)
             unwrapping = find_one(token, by, _UNWRAPS, replica.name)
             algorithm = options.algorithm_to_unwrap(content, unwrapping)
             mechanism = options.mechanism(algorithm)
@@ -164,17 +165,18 @@ class KeyWrapping(Service):
             self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             if wanted.access.has_quorum:
                 access = self.use(NewKeyAccess)
-                key = access.unwrap(replica, token, unwrapping, content, mechanism, template, wanted.access)
-                return narrowed(token, key, template), algorithm
+                with creating(wanted.label):
+                    key = access.unwrap(replica, token, unwrapping, content, mechanism, template, wanted.access)
+                    return narrowed(token, key, template), algorithm
             token_mechanism, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), content)
             try:
-                with explained_use(token, "unwrap", unwrapping, token_mechanism):
+                with creating(wanted.label), explained_use(token, "unwrap", unwrapping, token_mechanism):
                     key = token.uses.unwrap(unwrapping, wrapped, token_mechanism, template)
+                    return narrowed(token, key, template), algorithm
             except DeviceError as error:
                 if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
                     raise
                 raise missing_attributes_error(replica, kind, error) from error
-            return narrowed(token, key, template), algorithm
 
         return self.connection.token_opener.change(replicas, seconds, work)
 

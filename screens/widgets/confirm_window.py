@@ -51,7 +51,7 @@ if TYPE_CHECKING:
 
 
 def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> str:
-    """Return the id or name of the one thing that the plan deletes, or its target; empty if all can be undone.
+    """Return the id or name of the one thing that the plan deletes, or its target; empty if nothing must be typed.
 
     `done` are the numbers of steps that are already done; `target` is the plan's own by default.
     """
@@ -59,7 +59,8 @@ def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> st
         step for number, step in enumerate(plan.steps, 1) if number not in done and step.effect is Effect.DESTROY
     ]
     if not deletions:
-        return ""
+        needs_end_of_id = plan.confirmed_by == plan.target[-CONFIRMED_BY:]
+        return plan.target if needs_end_of_id else ""
     names = {plan_text.lost_name(step) for step in deletions}
     if len(names) == 1:
         name = names.pop()

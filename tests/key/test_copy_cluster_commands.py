@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.key.key_token import TokenWorld
+from support.key.missing_keys import missing, report
 from support.world import three_hsms
 
 from hsmctl.base.errors import ExitCode
@@ -52,6 +53,13 @@ def test_an_hsm_without_the_copy_is_named_and_checked_again(world: ClusterWorld)
     ran = world.run("operation", "resume", operation)
     assert ran.code == ExitCode.OK, ran.err
     assert "seen on  beta, gamma (reported)" in ran.out
+
+
+def test_a_copy_does_not_get_the_label_of_a_missing_key(world: ClusterWorld) -> None:
+    report(world.hsmctl().history, CLUSTER, missing("data"))
+    ran = world.run(*COPY)
+    assert ran.code == ExitCode.CONFLICT
+    assert "label data is in use by a missing key" in ran.err
 
 
 def test_a_copy_that_disappears_is_an_error(world: ClusterWorld) -> None:

@@ -11,6 +11,7 @@ import pytest
 from support.aws.memory_aws import FakePlane
 from support.command_run import Ran, hsmctl
 from support.host.memory_clients import MemoryCluster, MemoryConsole, MemoryConsoles, MemorySession, Stored
+from support.key.missing_keys import missing, report
 from support.world import CLUSTER, HSMS, World, three_hsms
 
 from hsmctl.aws.cluster import Certificates
@@ -100,6 +101,14 @@ def test_users_come_first_and_an_interrupted_step_sends_no_key_twice(clones: Clo
     assert (ran.code, clones.sent) == (ExitCode.OK, ["alice", "a", "b", "hers"]), ran.err
     assert f"3 keys on 3 HSMs of {CLONE}" in ran.out
     assert "nothing to replicate" in clones.copy().out
+
+
+@pytest.mark.parametrize(("reference", "sent"), [("0x1", ["a"]), ("0x9", [])])
+def test_only_the_missing_key_itself_is_replicated_under_its_label(clones: Clones, reference: str, sent) -> None:
+    clones.cluster.keys = (key(1, "a"),)
+    report(clones.world.history, CLONE, missing("a", reference))
+    ran = clones.copy("a")
+    assert clones.sent == sent, ran.err
 
 
 def test_a_named_private_key_brings_its_public_key_without_an_admin(clones: Clones) -> None:

@@ -15,12 +15,13 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Secret
-from hsmctl.base.text_format import counted_of, printable
+from hsmctl.base.text_format import counted_of
 from hsmctl.host.approval import Approval, SigningKey
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, CliDialog, Reply
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM
+from hsmctl.host.rules.cli_word import cli_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import OFF, QuorumToken, QuorumTopic, token_digest
 from hsmctl.host.rules.reported import ReportedKey
@@ -30,10 +31,7 @@ from hsmctl.token.login import Login
 _PAGE = 1000
 """Keys on one page. The maximum of cloudhsm-cli is not documented (UNCONFIRMED; others use 1000)."""
 
-_PLAIN = re.compile(r"[A-Za-z0-9_.:@+][A-Za-z0-9_.:/@+=-]*")
 _OPTION = re.compile(r"--[a-z-]+")
-_QUOTABLE = re.compile(r'[^-"\\\x00-\x1f\x7f-\x9f][^"\\\x00-\x1f\x7f-\x9f]*')
-_BY_HAND = "run cloudhsm-cli yourself on a client host"
 
 
 class CliSession:
@@ -49,7 +47,7 @@ class CliSession:
         words = f"login --username {login.user} --role {role}"
         replies = {PASSWORD: login.password}
         if cluster_id:
-            words += f" --cluster-id {_word(cluster_id)}"
+            words += f" --cluster-id {cli_word(cluster_id)}"
         if factor is None:
             self._conversation.ask(words, replies)
             return
@@ -180,28 +178,28 @@ class CliSession:
     def sign(self, words: Sequence[str], reference: str, data: bytes, approval: Approval | None) -> bytes:
         """Sign data; `words` are those after `crypto sign`. An ECDSA signature is raw."""
         command = f"crypto sign {_arguments(words)} --data-path {self._files.put(data)}"
-        command += f" --key-filter key-reference={_word(reference)}{self._approval_option(approval)}"
+        command += f" --key-filter key-reference={cli_word(reference)}{self._approval_option(approval)}"
         return read.signature(self._conversation.ask(command))
 
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:
         """Set an attribute on every connected HSM, with name and value as cloudhsm-cli writes them: `true`, `0x0a`."""
-        words = f"key set-attribute {_key_option(reference)} --name {_word(name)} --value {_word(value)}"
+        words = f"key set-attribute {_key_option(reference)} --name {cli_word(name)} --value {cli_word(value)}"
         self._conversation.ask(words + self._approval_option(approval))
 
     def share_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         """Share the key with another crypto user. Repeating it repairs HSMs that missed it."""
-        words = f"key share {_key_option(reference)} --username {_word(user)} --role crypto-user"
+        words = f"key share {_key_option(reference)} --username {cli_word(user)} --role crypto-user"
         self._conversation.ask(words + self._approval_option(approval))
 
     def unshare_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         """Stop sharing the key with a user."""
-        words = f"key unshare {_key_option(reference)} --username {_word(user)} --role crypto-user"
+        words = f"key unshare {_key_option(reference)} --username {cli_word(user)} --role crypto-user"
         self._conversation.ask(words + self._approval_option(approval))
 
     def replicate_user(self, name: str, source: str, clone: str) -> None:
         """Copy a crypto user with its password to a clone. An admin must be logged in to both clusters."""
         self._conversation.ask(
-            f"user replicate --username {_word(name)} --role crypto-user {_cluster_options(source, clone)}"
+            f"user replicate --username {cli_word(name)} --role crypto-user {_cluster_options(source, clone)}"
         )
 
     def replicate_key(self, reference: str, source: str, clone: str) -> None:
@@ -235,7 +233,7 @@ def _key_list_command(only: Mapping[str, str], *, verbose: bool) -> str:
     words.append(f"--max-items {_PAGE}")
     if only:
         words.append("--filter")
-        words += [f"{_filter_name(name)}={_word(value)}" for name, value in only.items()]
+        words += [f"{_filter_name(name)}={cli_word(value)}" for name, value in only.items()]
     return " ".join(words)
 
 
@@ -248,30 +246,16 @@ def _filter_name(name: str) -> str:
 
 def _key_option(reference: str) -> str:
     """The option that selects one key."""
-    return f"--filter key-reference={_word(reference)}"
+    return f"--filter key-reference={cli_word(reference)}"
 
 
 def _cluster_options(source: str, clone: str) -> str:
-    return f"--source-cluster-id {_word(source)} --destination-cluster-id {_word(clone)}"
+    return f"--source-cluster-id {cli_word(source)} --destination-cluster-id {cli_word(clone)}"
 
 
 def _arguments(words: Sequence[str]) -> str:
     """Options and their values as part of a command."""
-    return " ".join(word if _OPTION.fullmatch(word) else _word(word) for word in words)
-
-
-def _word(text: str) -> str:
-    """A value that becomes part of a command, in double quotes if it needs them (user guide, cloudhsm_cli-modes).
-
-    Raises:
-        UsageError: it contains a quote, a backslash or a control character; how to write these is not documented.
-    """
-    if _PLAIN.fullmatch(text):
-        return text
-    if not _QUOTABLE.fullmatch(text):
-        why = "hsmctl cannot pass values with quotes, backslashes or a leading hyphen to cloudhsm-cli"
-        raise UsageError(f"'{printable(text)}'", why, _BY_HAND)
-    return f'"{text}"'
+    return " ".join(word if _OPTION.fullmatch(word) else cli_word(word) for word in words)
 
 
 def signed_tokens(document: Mapping[str, Any], sign: Callable[[bytes], bytes]) -> dict[str, Any]:

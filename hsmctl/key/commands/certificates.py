@@ -16,6 +16,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.commands.creation_outcome import creates_key
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
 from hsmctl.key.commands.import_export import (
@@ -150,6 +151,7 @@ def _without_hosts(what: str, hosts: tuple[str, ...]) -> tuple[str, ...]:
 @passphrase_option
 @break_glass_option
 @with_token_options
+@creates_key
 def import_certificate(
     session: Session,
     choice: TokenChoice,

@@ -15,6 +15,7 @@ from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.commands.creation_outcome import creates_key
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_pieces
 from hsmctl.key.commands.generate import coverage_lines, creation_exit_code, parse_id, parse_purpose
@@ -158,6 +159,7 @@ def derive_secret(
     return session.show(DERIVED, document)
 
 
+@creates_key
 def _derive_key(
     session: Session, choice: TokenChoice, key: str, mechanism: Mechanism, bits: int, new: _NewKeyOptions
 ) -> int:

@@ -16,6 +16,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.commands.access_options import check_access, grant_access, sharing_lines, with_access_options
+from hsmctl.key.commands.creation_outcome import creates_key
 from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option
@@ -94,6 +95,7 @@ class KeyMade:
 @crypto_user_option
 @break_glass_option
 @with_access_options
+@creates_key
 def generate_key(
     session: Session,
     kind: str,

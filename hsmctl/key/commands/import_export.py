@@ -19,6 +19,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.access_options import check_access, grant_access, sharing_lines, with_access_options
+from hsmctl.key.commands.creation_outcome import creates_key
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_file, write_or_return, written_view
 from hsmctl.key.commands.generate import (
@@ -154,6 +155,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
 @passphrase_option
 @with_import_options
 @with_token_options
+@creates_key
 def import_key(
     session: Session,
     choice: TokenChoice,

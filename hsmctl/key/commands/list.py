@@ -8,7 +8,9 @@ from datetime import datetime
 
 import click
 
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, counted_of, shell_word, shortened, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
@@ -25,6 +27,7 @@ from hsmctl.key.commands.key_table import (
     key_table,
 )
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.key_problems import KeyProblems, cluster_of
 from hsmctl.key.keys import Keys
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.replicas import NoLibrary
@@ -78,6 +81,8 @@ class KeyShown:
     """Null if it is unknown, or the token is not a cluster."""
     sharing_unknown: str | None = None
     """Why it is unknown."""
+    problems: tuple[str, ...] = ()
+    """What sync checks have found about keys with its label, and nothing has closed."""
 
 
 @verb(
@@ -165,9 +170,31 @@ def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> 
 @click.argument("key", type=Completed("key"))
 @with_token_options
 def show_key(session: Session, choice: TokenChoice, key: str) -> int:
-    """Show one key with its attributes and public values; on a cluster also its owner, sharing and quorum values."""
-    name = choice.key_name(key)
+    """Show one key with its attributes and public values; on a cluster also its owner, sharing and quorum values.
 
+    It also shows what sync checks have found about the key, even if the HSM that answers lacks it.
+    """
+    typed = KeyName.parse(key)
+    try:
+        replica, matched, document = _find_shown(choice, choice.key_name(key))
+    except Conflict as error:
+        replicas = choice.replicas(typed.uri)
+        if replicas and (problems := _problems(session, replicas[0], typed.uri.label or b"", typed.reference)):
+            check = Command("sync check", cluster=cluster_of(replicas[0]))
+            raise Conflict(str(error), "; ".join(problems), "do not create it again; see " + check) from error
+        raise
+    return session.show(SHOWN, replace(document, problems=_problems(session, replica, matched.identity.label)))
+
+
+def _problems(session: Session, replica: Replica, label: bytes, reference: str = "") -> tuple[str, ...]:
+    try:
+        return session.connection.use(KeyProblems).sentences(cluster_of(replica), label, reference)
+    except (Unreachable, Conflict) as error:
+        session.out.say(f"warning: the results of sync checks are unknown: {error}")
+        return ()
+
+
+def _find_shown(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, KeyShown]:
     def look(replica: Replica, token: Token) -> tuple[Replica, Key, KeyShown]:
         matched = _key_or_pair(token, name, replica.name)
         row = key_row(matched, choice.label(replica), name.uri.fingerprint)
@@ -178,9 +205,9 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
 
     replicas = choice.replicas(name.uri)
     try:
-        replica, matched, document = session.connection.token_opener.look(replicas, choice.seconds, look)
+        replica, matched, document = choice.session.connection.token_opener.look(replicas, choice.seconds, look)
     except NoLibrary:
-        return session.show(SHOWN, _shown_by_cli(choice, replicas[0], name))
+        return replicas[0], *_shown_by_cli(choice, replicas[0], name)
     choice.note_answer(replica)
     if replica.cluster_id and matched.key_type:
         sharing, why = _sharing(choice, replica, [matched], [document.key])
@@ -190,7 +217,7 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
             document = replace(
                 document, sharing_unknown=why or "cloudhsm-cli lists no key or several keys that match it"
             )
-    return session.show(SHOWN, document)
+    return replica, matched, document
 
 
 def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
@@ -211,7 +238,7 @@ def _key_of_only_pair(name: KeyName, keys: Sequence[Key]) -> Key | None:
     return None
 
 
-def _shown_by_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> KeyShown:
+def _shown_by_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> tuple[Key, KeyShown]:
     """A key of a cluster whose client hosts have no PKCS#11 library."""
     from hsmctl.key.cluster_keys import ClusterKeys, public_values
 
@@ -222,8 +249,8 @@ def _shown_by_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> KeySh
     row = key_row(matched, "", name.uri.fingerprint)
     document = KeyShown(replica=replica.name, key=row, values=public_values(report), sharing=KeySharing.of(report))
     if matched.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
-        return _with_other_half(document, matched, keys)
-    return document
+        document = _with_other_half(document, matched, keys)
+    return matched, document
 
 
 def _with_other_half(document: KeyShown, key: Key, keys: Sequence[Key]) -> KeyShown:
@@ -332,6 +359,7 @@ def _shown_lines(document: KeyShown, page: Page) -> list[str]:
     if document.sharing_unknown:
         pairs.append(("owner, sharing", f"unknown: {document.sharing_unknown}"))
     pairs.append(("read from", document.replica))
+    pairs += (("problem", f"{Mark.BAD.glyph} {problem}") for problem in document.problems)
     width = None if page.wide else 64
     return details(
         [*pairs, *((name.replace("_", " "), _short(value, width)) for name, value in document.values.items())]

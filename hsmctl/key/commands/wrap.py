@@ -16,6 +16,7 @@ from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import typed, verb
 from hsmctl.key.commands.access_options import check_access
+from hsmctl.key.commands.creation_outcome import creates_key
 from hsmctl.key.commands.encrypt import aad_option, mgf_option, oaep_label_option
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_file, written_view
@@ -169,6 +170,7 @@ def _how_to_unwrap(wrapped: WrappedKey, options: WrapOptions, file: Path) -> str
 @_wrap_options
 @with_import_options
 @with_token_options
+@creates_key
 def unwrap_key(
     session: Session,
     choice: TokenChoice,

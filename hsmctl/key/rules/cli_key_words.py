@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hsmctl.base.errors import UsageError
+from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.key.rules.import_templates import KINDS
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.key.rules.rights import rights_of_spec
 from hsmctl.token.rules.algorithms import Signing
-from hsmctl.token.rules.key import KeyKind, KeySpec, ObjectClass, text
+from hsmctl.token.rules.key import KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.mechanism import Mechanism
 
@@ -56,7 +57,7 @@ def generate_words(spec: KeySpec, access: KeyAccess) -> list[str]:
         UsageError: The key cannot be created in this way.
     """
     check_kind_takes_quorum(spec.kind)
-    label = _label(spec.label)
+    label = cli_label(spec.label)
 
     def attributes(object_class: ObjectClass) -> list[str]:
         return _attributes(rights_of_spec(spec, object_class), spec.key_id, secret=object_class is ObjectClass.SECRET)
@@ -98,7 +99,7 @@ def unwrap_words(mechanism: Mechanism, template: Mapping[str, bool | int | bytes
     secret = kind in (KeyKind.AES, KeyKind.GENERIC)
     return [
         *algorithm,
-        *("--key-type-class", _TYPE_CLASSES[kind], "--label", _label(bytes(template["label"]))),
+        *("--key-type-class", _TYPE_CLASSES[kind], "--label", cli_label(bytes(template["label"]))),
         *("--attributes", *_attributes(template, bytes(template["id"]), secret=secret)),
         *_access(access, "key"),
     ]
@@ -135,10 +136,3 @@ def _access(access: KeyAccess, half: str) -> list[str]:
         *(f"--manage-{half}-quorum-value", str(access.manage_quorum)),
         *(f"--use-{half}-quorum-value", str(access.use_quorum)),
     ]
-
-
-def _label(label: bytes) -> str:
-    if text(label).encode() != label or label.startswith(b"-"):
-        why = "cloudhsm-cli, which sets quorum values, takes only printable UTF-8 without a leading hyphen"
-        raise UsageError(f"invalid label {text(label)}", why, "choose another label")
-    return label.decode()

@@ -74,6 +74,7 @@ class FakeTokens:
         """Errors by replica name, raised when the replica is opened."""
         self.replicate = True
         """Whether a new key appears on all replicas."""
+        self.token_for = FakeToken
         self.logins: list[Login] = []
         self.hidden = 0
         """Number of objects on every replica that the user cannot see."""
@@ -89,4 +90,4 @@ class FakeTokens:
         if replica.name not in self.held:
             self.held[replica.name] = list(next(iter(self.held.values()), ()))
         self.logins.append(login)
-        yield FakeToken(self, replica.name, login.user)
+        yield self.token_for(self, replica.name, login.user)

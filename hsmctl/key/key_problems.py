@@ -1,0 +1,88 @@
+"""What sync checks have found about the keys of a cluster, for the commands that name keys.
+
+A listing shows the keys of one HSM, so it cannot tell that the label of a key which that HSM lacks is in use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from hsmctl.base.command import Blank, Command
+from hsmctl.base.text_format import age
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.connection import Service
+from hsmctl.state.recall import recall
+from hsmctl.state.rules.observation import SeenKey
+from hsmctl.state.rules.open_problems import OpenProblem, unclosed
+from hsmctl.token.rules.key import ObjectClass, text
+from hsmctl.token.rules.replica import Replica
+
+
+class KeyProblems(Service):
+    """Reads the open problems of single keys. All methods raise the errors of `recall`."""
+
+    def sentences(self, cluster_id: str, label: bytes, reference: str = "") -> tuple[str, ...]:
+        """What is wrong with the keys that have this label or reference, and when that was seen."""
+        names = {text(label), reference} - {""}
+        problems = (problem for key, problem in self._problems(cluster_id) if names & {key.label, key.reference})
+        return tuple(dict.fromkeys(map(self._sentence, problems)))
+
+    def kept_labels(
+        self, cluster_id: str | None, labels: Iterable[tuple[str, bytes]], restored: Collection[str] = ()
+    ) -> tuple[Precondition, ...]:
+        """A failed check for each label that a missing key keeps; `labels` has the class of each new object too.
+
+        `restored` are the references of keys that come back from a clone. A certificate may have the label of a key.
+        """
+        if not cluster_id:
+            return ()
+        wanted = {(object_class == ObjectClass.CERTIFICATE, text(label)) for object_class, label in labels if label}
+        failures = {}
+        for key, problem in self._problems(cluster_id):
+            is_wanted = (key.object_class == ObjectClass.CERTIFICATE, key.label) in wanted
+            if is_wanted and _is_missing(problem) and key.reference not in restored:
+                failures[key.label] = self._failure(cluster_id, key.label, problem)
+        return tuple(failures.values())
+
+    def check_label(self, replica: Replica, object_class: ObjectClass, label: bytes) -> None:
+        """Raise Conflict if a missing key keeps the label of a new object."""
+        for failure in self.kept_labels(cluster_of(replica), [(object_class, label)]):
+            failure.check()
+
+    def _problems(self, cluster_id: str) -> list[tuple[SeenKey, OpenProblem]]:
+        """Without the keys that were just being copied, or that hsmctl has deleted since."""
+        if not cluster_id:
+            return []
+        memory = recall(self.connection.history, cluster_id, self.clock.now())
+        return [
+            (problem.finding.key, problem)
+            for problem in unclosed(memory.observations)
+            if problem.finding.key and not problem.finding.is_new and not problem.deleted_in
+        ]
+
+    def _sentence(self, problem: OpenProblem) -> str:
+        sentence = f"{problem.finding.says} (sync check, {age(self.clock.now(), problem.found_in.at)} ago)"
+        if problem.vanished_in:
+            sentence += "; a later check no longer listed it"
+        return sentence
+
+    def _failure(self, cluster_id: str, label: str, problem: OpenProblem) -> Precondition:
+        dismiss = Command("sync dismiss", label, cluster=cluster_id, options={"--reason": Blank("TEXT")})
+        return Precondition(
+            what=f"no missing key has the label {label}",
+            problem=f"label {label} is in use by a missing key",
+            holds=False,
+            why=self._sentence(problem),
+            fix="choose another label; only if no HSM has that key any more: " + dismiss,
+            group="a missing key has the label",
+            key_label=label,
+        )
+
+
+def cluster_of(replica: Replica) -> str:
+    """The cluster whose sync checks are about the keys of this token; empty if there is none."""
+    return replica.cluster_id or replica.expected_cluster
+
+
+def _is_missing(problem: OpenProblem) -> bool:
+    return problem.finding.is_partial or problem.vanished_in is not None
