@@ -27,6 +27,7 @@ class AccessAction(StrEnum):
     SET_ENFORCEMENT = "set-mtls-enforcement"
     CONFIGURE_CLIENT = "configure-client"
     INSTALL_CA = "install-customer-ca"
+    INSTALL_PACKAGES = "install-key-packages"
     CLOSE_FILE = "close-client-file"
     CHECK_CLIENT = "check-client"
     EDIT_ADDRESSES = "edit-client-addresses"

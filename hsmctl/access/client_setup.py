@@ -14,6 +14,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.key_packages import KeyPackages
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionValue
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
@@ -291,6 +292,7 @@ class ClientSetups(Service):
                 AccessAction.INSTALL_CA: Runner(self._install_ca, lambda _, __: None, uses=client_uses),
                 AccessAction.CLOSE_FILE: Runner(self._close_file, lambda _, __: None, uses=client_uses),
                 AccessAction.CHECK_CLIENT: Runner(self._check, uses=client_uses),
+                **self.use(KeyPackages).runners,
             }
         )
 
@@ -452,13 +454,13 @@ class ClientSetups(Service):
         """Which cluster has or had an address."""
         return ownership(self.account.described(), self.connection.operations.all())
 
-    def plan_fix(self, cluster: Cluster, host: str, ca: str = "") -> Plan:
-        """Plan to fix every finding of a check that hsmctl can fix.
+    def plan_fix(self, cluster: Cluster, host: str, ca: str = "", wheels: str = "") -> Plan:
+        """Plan to fix every finding of a check that hsmctl can fix, and to install what key operations lack.
 
         Raises:
             Conflict: there is nothing to fix, or for the reasons of `plan_configure` and `plan_install_ca`.
         """
-        state = self._changeable_state(host)
+        state = self.connection.clients.look(host)
         findings = self._findings(cluster, state)
         to_fix = {finding.what for finding in findings if finding.fix}
         pem = self._ca(ca, cluster) if "CA" in to_fix else ""
@@ -466,6 +468,17 @@ class ClientSetups(Service):
             _check_no_tunnel(cluster, findings)
             self._configurable_components(cluster, state)  # raises if addresses cannot be written
         steps = fix_steps(state, findings, _addresses(cluster, state), pem, cluster.cluster_id)
+        if steps:
+            _check_changeable(state)
+        title = f"fix the CloudHSM client of {host}"
+        try:
+            steps += self.use(KeyPackages).steps_if_needed(host, wheels)
+        except (Unreachable, UsageError) as error:
+            if not steps or wheels:
+                raise
+            # Applications wait for the other steps, and need no packages.
+            plan = self._plan(cluster, state, title, steps)
+            return replace(plan, warnings=(*plan.warnings, f"key operations are not prepared: {error}"))
         if not steps:
             _check_no_tunnel(cluster, findings, NothingToFix)
             why = "hsmctl cannot fix the remaining findings" if to_fix else "nothing to fix"
@@ -473,7 +486,7 @@ class ClientSetups(Service):
             raise refusal(
                 f"client {host}", why, Command("client check", host, cluster=SAME_CLUSTER, options={"-o": "wide"})
             )
-        return self._plan(cluster, state, f"fix the CloudHSM client of {host}", steps)
+        return self._plan(cluster, state, title, steps)
 
     def plan_install_ca(self, cluster: Cluster, host: str, ca: str = "") -> Plan:
         """Plan to write the customer CA, from a file or the context, to the paths that the host's configurations name.
@@ -709,7 +722,9 @@ class ClientSetups(Service):
         sets_addresses = any(map(_sets_addresses, steps))
         addresses = _addresses(cluster, state) if sets_addresses else {}
         check = check_result(state.host, addresses, pair, cluster.cluster_id)
-        warnings = ["running applications keep the old configuration until they are restarted"]
+        warnings = []
+        if {step.action for step in steps} != {AccessAction.INSTALL_PACKAGES}:
+            warnings.append("running applications keep the old configuration until they are restarted")
         entries = [entry for component in state.components for entry in _entries(component, cluster.cluster_id)]
         if sets_addresses and any(entry.tunnel for entry in entries):
             warnings.insert(0, f"{state.host} uses a tunnel now; afterwards it must reach the HSMs directly")

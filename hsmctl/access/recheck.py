@@ -79,7 +79,7 @@ class Rechecks(Service):
         """The cluster of a plan. One for a client host names none, and can concern all."""
         if plan.cluster_id:
             return (plan.cluster_id,)
-        if plan.noun != "client":
+        if plan.noun != "client" or not plan.account:
             return ()
         return self.context.clusters or [cluster.cluster_id for cluster in self.connection.account.clusters()]
 

@@ -6,7 +6,8 @@ python-pkcs11 does every key operation, except for these, which call `DirectCall
 - Signatures and MACs in parts. It needs all parts within one call, and they arrive in separate requests.
 - C_GetMechanismInfo. It passes uninitialized memory, and SoftHSM only adds its flags to what is there.
 - C_Initialize. It requests no locks and passes no parameters.
-- The login, listings and proofs. They also run on client hosts that do not have it, and it lists three times slower.
+- The login, listings, proofs and a token's description. They also run on client hosts that do not have it, and it
+  lists three times slower.
 - Searching, reading public values, and creating or destroying a certificate. It reads each object that it finds or
   creates up to twenty times, and CloudHSM answers 10 reads of certificates in a second.
 - `key bench`. It signs a sixth slower than C with P-256.
@@ -131,6 +132,14 @@ class DirectCalls:
         """Whether this is the signature or MAC of all parts."""
         verdicts = tuple(RETURN_VALUES[name] for name in ("OK", "SIGNATURE_INVALID", "SIGNATURE_LEN_RANGE"))
         return not self.call("C_VerifyFinal", session, signature, len(signature), expected=verdicts)
+
+    def mechanisms(self, slot_id: int) -> set[int]:
+        """The mechanisms that a token lists."""
+        count = WORD()
+        self.call("C_GetMechanismList", slot_id, None, ctypes.byref(count))
+        listed = (WORD * count.value)()
+        self.call("C_GetMechanismList", slot_id, listed, ctypes.byref(count))
+        return set(listed[: count.value])
 
     def mechanism_info(self, slot_id: int, mechanism: int) -> list[int]:
         """The smallest and the largest key size of a mechanism, and its flags."""

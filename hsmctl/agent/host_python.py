@@ -11,13 +11,14 @@ import site
 import sys
 from importlib.machinery import PathFinder
 
-REQUIREMENT = "python-pkcs11>=0.10,<0.11"
-_SERIES = ["0", "10"]
 _RUNNING = sys.version_info[:2]
+_OLDEST = (3, 9)
 _NAME = f"python{_RUNNING[0]}.{_RUNNING[1]}"
-_FOR_LISTING = (3, 9)
-_FOR_PACKAGE = (3, 10)
-_FOLDER = "~/.local/share/hsmctl"
+_RELEASES = "0.9.4" if _RUNNING == _OLDEST else "0.10"
+"""How the versions of python-pkcs11 begin that the agent works with; 0.9.4 is the last one for Python 3.9."""
+_FOLDER = os.path.expanduser("~/.local/share/hsmctl")  # noqa: PTH111 - pathlib is slow to import
+PACKAGES = f"{_FOLDER}/packages-{_NAME}-{os.uname().machine}"
+"""Where hsmctl unpacks the wheels. Hosts of several kinds may share a home folder."""
 
 
 def load_package() -> str:
@@ -31,37 +32,19 @@ def load_package() -> str:
     return ""
 
 
-def install_advice() -> str:
-    """What to run on the host, so that the package is found."""
-    import shlex
-
-    python = shlex.quote(sys.executable)
-    folder = f"{_FOLDER}/{_NAME}"
-    before = ""
-    if _RUNNING < _FOR_PACKAGE:
-        python = "python3.11"
-        folder = f"{_FOLDER}/{python}"
-        before = f"install {python} (if the client has the setting python, change it too), and "
-    elif PathFinder.find_spec("ensurepip") is None:  # Debian packages it separately
-        before = f"install the package {_NAME}-venv, and "
-    install = f"{folder}/bin/pip install --force-reinstall '{REQUIREMENT}'"
-    return f"{before}run as the same user: {python} -m venv {folder} && {install}"
-
-
 def _find_package() -> str:
     """Add the folders of packages to the path, which -I and -S left out. Returns what is wrong with python-pkcs11."""
-    if _RUNNING < _FOR_PACKAGE:
-        return f"python-pkcs11 needs Python 3.10 or newer, and {sys.executable} is {sys.version.split()[0]}"
-    for libraries in {"lib", sys.platlibdir}:
-        sys.path.append(os.path.expanduser(f"{_FOLDER}/{_NAME}/{libraries}/{_NAME}/site-packages"))  # noqa: PTH111 - pathlib is slow to import
+    sys.path.append(PACKAGES)
+    for libraries in {"lib", sys.platlibdir}:  # of the virtual environment that hsmctl 0.2.0 asked for
+        sys.path.append(f"{_FOLDER}/{_NAME}/{libraries}/{_NAME}/site-packages")
     sys.dont_write_bytecode = True
     site.ENABLE_USER_SITE = True
     site.main()
     version = _installed_version()
     if not version:
         return f"{sys.executable} does not have the package python-pkcs11"
-    if version.split(".")[:2] != _SERIES:
-        return f"{sys.executable} has python-pkcs11 {version}, and hsmctl needs {'.'.join(_SERIES)}"
+    if not f"{version}.".startswith(f"{_RELEASES}."):
+        return f"{sys.executable} has python-pkcs11 {version}, and hsmctl needs {_RELEASES}"
     return ""
 
 
@@ -78,12 +61,10 @@ def _installed_version() -> str:
 
 
 def _ability() -> str:
-    if _RUNNING < _FOR_LISTING:
+    if _RUNNING < _OLDEST:
         return "nothing"
-    if _RUNNING < _FOR_PACKAGE:
-        return "listing"
     if _find_package():
-        return "installing"
+        return "listing"
     return "operations"
 
 

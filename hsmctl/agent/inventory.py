@@ -26,6 +26,7 @@ class Slot(NamedTuple):
     manufacturer: str
     model: str
     initialized: bool
+    firmware: str = ""
 
     def fits(self, token: Mapping[str, Any]) -> bool:
         """Whether the token is initialized and matches; an empty `token` matches every slot."""
@@ -97,7 +98,8 @@ class Module:
         self.call("C_GetTokenInfo", slot_id, info)
         label, manufacturer, model, serial = (_text(info.raw[a:b]) for a, b in ((0, 32), (32, 64), (64, 80), (80, 96)))
         flags = WORD.from_buffer(info, 96).value
-        return Slot(slot_id, label, serial, manufacturer, model, bool(flags & _CKF_TOKEN_INITIALIZED))
+        firmware = f"{info.raw[186]}.{info.raw[187]}"
+        return Slot(slot_id, label, serial, manufacturer, model, bool(flags & _CKF_TOKEN_INITIALIZED), firmware)
 
     def open(self, slot_id: int) -> ModuleSession:
         """Open a session, always read/write: CloudHSM's library refuses read-only ones."""

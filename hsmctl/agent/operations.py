@@ -2,7 +2,7 @@
 
 `operations_create` creates objects, `operations_object` works on existing ones, and `operations_use` uses keys.
 python-pkcs11 is imported on first use. Permissions are not checked here. These files are sent to client hosts,
-where Python 3.9 must be able to import them, and 3.10 to run them.
+where they run on Python 3.9 with python-pkcs11 0.9.4 too.
 """
 
 from __future__ import annotations

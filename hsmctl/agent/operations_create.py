@@ -13,7 +13,9 @@ from hsmctl.agent.operations_mechanism import mechanism_named, offers, prepare_m
 from hsmctl.agent.operations_token import (
     CERTIFICATE,
     CLOUDHSM_PARAMETER_SET,
+    ML_DSA,
     MONTGOMERY,
+    PARAMETER_SET,
     Template,
     bytes_argument,
     find_one,
@@ -237,7 +239,7 @@ def _generate_on_tpm(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple[
     decrypt = bool(private.get("decrypt")) or (sign and args["kind"] == "rsa")  # it signs by decrypting
     tied = {"public": {**public, "encrypt": sign, "verify": decrypt}, "private": {**private, "decrypt": decrypt}}
     made = _generate_objects(session, {**args, "attributes": tied})
-    for half, wanted in zip(made, (public, private), strict=True):
+    for half, wanted in ((made[0], public), (made[1], private)):
         for attribute, value in template({use: bool(wanted.get(use)) for use in _TPM_USES}).items():
             half[attribute] = value
     return made
@@ -255,7 +257,7 @@ def generate_ed25519(session: pkcs11.Session, pair: Mapping[str, Any]) -> tuple[
 
 def _generate_ml_dsa(session: pkcs11.Session, parameter_set: int, pair: Mapping[str, Any]) -> tuple[Any, ...]:
     """Generate an ML-DSA pair as PKCS#11 3.2 does, or with CloudHSM's own mechanism and attribute."""
-    from pkcs11 import Attribute, KeyType
+    from pkcs11 import Attribute, KeyType, MechanismFlag
     from pkcs11.constants import DEFAULT
 
     told = dict(pair)
@@ -265,8 +267,9 @@ def _generate_ml_dsa(session: pkcs11.Session, parameter_set: int, pair: Mapping[
             told[half] = {**pair[half], **absent, CLOUDHSM_PARAMETER_SET: parameter_set}
         told |= {"capabilities": 0, "mechanism": mechanism_named("CLOUDHSM_ML_DSA_KEY_PAIR_GEN")}
         return session.generate_keypair(KeyType(CKK_CLOUDHSM_ML_DSA), **told)
-    told["public_template"] = {**pair["public_template"], Attribute.PARAMETER_SET: parameter_set}
-    return session.generate_keypair(KeyType.ML_DSA, **told)
+    told["public_template"] = {**pair["public_template"], PARAMETER_SET: parameter_set}
+    told.setdefault("capabilities", MechanismFlag.SIGN | MechanismFlag.VERIFY)
+    return session.generate_keypair(KeyType(ML_DSA), mechanism=mechanism_named("ML_DSA_KEY_PAIR_GEN"), **told)
 
 
 def _generate_x25519(session: pkcs11.Session, pair: Mapping[str, Any]) -> tuple[Any, ...]:

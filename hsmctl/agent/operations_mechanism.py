@@ -29,13 +29,15 @@ VENDOR: Mapping[str, int] = {
 }
 """CloudHSM's own mechanisms (cloudhsm_pkcs11_vendor_defs.h). UNCONFIRMED: not tested with the real library."""
 _STANDARD: Mapping[str, int] = {
+    "ML_DSA_KEY_PAIR_GEN": 0x1C,
+    "ML_DSA": 0x1D,
     "RSA_AES_KEY_WRAP": 0x1054,
     "EC_MONTGOMERY_KEY_PAIR_GEN": 0x1056,
     "HKDF_DERIVE": 0x402A,
 }
-"""Mechanisms of PKCS#11 3.1 that python-pkcs11 does not name."""
+"""Mechanisms of PKCS#11 3.2 that not every python-pkcs11 names."""
 NAMES = {number: name for name, number in (*_STANDARD.items(), *VENDOR.items())}
-"""Names of the mechanisms that python-pkcs11 does not name, by number."""
+"""The names of all those, by number."""
 _HASHES: Mapping[str, tuple[int, int]] = {
     "sha1": (0x220, 1),
     "sha224": (0x255, 5),

@@ -110,15 +110,12 @@ def change(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
 
 def token(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:  # noqa: ARG001 - an operation
     """Describe the token and its mechanisms, with key sizes and uses (C_GetMechanismInfo)."""
-    slot = module.slot(session.slot_id)
-    with open_session(module, session) as ready:
-        mechanisms = [_mechanism(module, session.slot_id, each) for each in ready.token.slot.get_mechanisms()]
-        return {
-            **slot._asdict(),
-            "firmware": ".".join(map(str, ready.token.firmware_version)),
-            "library": module.manufacturer(),
-            "mechanisms": sorted(mechanisms, key=lambda each: each["number"]),
-        }
+    mechanisms = sorted(module.direct.mechanisms(session.slot_id))
+    return {
+        **module.slot(session.slot_id)._asdict(),
+        "library": module.manufacturer(),
+        "mechanisms": [_mechanism(module, session.slot_id, number) for number in mechanisms],
+    }
 
 
 DESTROYING: Mapping[str, TokenOperation] = {"destroy": destroy}
@@ -130,11 +127,10 @@ OBJECTS: Mapping[str, TokenOperation] = {"find": find, "read": read, "wrap": wra
 
 
 def _mechanism(module: Module, slot_id: int, mechanism: int) -> dict[str, Any]:
-    """A mechanism's number, name, key sizes and uses; an unknown vendor mechanism has its number as its name."""
-    name = NAMES.get(int(mechanism)) or getattr(mechanism, "name", f"0x{mechanism:08X}").lstrip("_")
-    told = {"number": int(mechanism), "name": name}
+    """A mechanism's number, key sizes and uses. Its name is empty if python-pkcs11 has to tell it."""
+    told = {"number": mechanism, "name": NAMES.get(mechanism, "")}
     try:
-        least, most, flags = module.direct.mechanism_info(slot_id, int(mechanism))
+        least, most, flags = module.direct.mechanism_info(slot_id, mechanism)
     except Refused:
         return {**told, "least": None, "most": None, "uses": []}
     uses = [use for use, flag in _USES.items() if flags & flag]

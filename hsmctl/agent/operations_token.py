@@ -29,12 +29,19 @@ CERTIFICATE = 1
 """CKO_CERTIFICATE."""
 MONTGOMERY = 0x41
 """CKK_EC_MONTGOMERY."""
-_KEY_TYPES = {"EC_MONTGOMERY": MONTGOMERY, "HKDF": 0x42, "CLOUDHSM_ML_DSA": CKK_CLOUDHSM_ML_DSA}
-"""Key types of PKCS#11 3.1 and of CloudHSM that python-pkcs11 does not name; they are added to its enum."""
+ML_DSA = 0x4A
+"""CKK_ML_DSA."""
+_KEY_TYPES = {"EC_MONTGOMERY": MONTGOMERY, "HKDF": 0x42, "ML_DSA": ML_DSA, "CLOUDHSM_ML_DSA": CKK_CLOUDHSM_ML_DSA}
+"""Key types of PKCS#11 3.2 and of CloudHSM that not every python-pkcs11 names; they are added to its enum."""
+PARAMETER_SET = cast("pkcs11.Attribute", 0x61D)
+"""CKA_PARAMETER_SET."""
 CLOUDHSM_PARAMETER_SET = cast("pkcs11.Attribute", 0x8000061D)
 """UNCONFIRMED: the number of CKA_PARAMETER_SET with the vendor bit, like CloudHSM's mechanisms."""
 _NSS_DB = cast("pkcs11.Attribute", 0xD5A0DB00)
 """CKA_NSS_DB, `nss_db` in requests: the public value of a private key. NSS unwraps an EC key only with it."""
+_DESTROYABLE = cast("pkcs11.Attribute", 0x172)
+_UNNAMED = {"nss_db": _NSS_DB, "destroyable": _DESTROYABLE}
+"""Attributes of requests that not every python-pkcs11 names."""
 _CKA_TOKEN = 0x001
 _NAMES = numbers("class 000 id 102 label 003")
 """The attributes that name an object, CKA_*."""
@@ -104,7 +111,7 @@ def template(raw: Mapping[str, Any]) -> Template:
     # When it unwraps or derives a key, SoftHSM refuses every attribute that follows CKA_MODIFIABLE=false.
     names = sorted(raw, key=lambda name: name == "modifiable")
     try:
-        values = {_NSS_DB if name == "nss_db" else Attribute[name.upper()]: _value(name, raw[name]) for name in names}
+        values = {_UNNAMED.get(name) or Attribute[name.upper()]: _value(name, raw[name]) for name in names}
         for attribute, value in values.items():
             # If python-pkcs11 cannot pack a value, it frees memory it never allocated, which ends the process. So test
             # first.
@@ -197,7 +204,7 @@ def ckr_of(error: pkcs11.PKCS11Error) -> str:
 def _value(name: str, value: object) -> object:
     if isinstance(value, str):
         return bytes.fromhex(value)
-    if isinstance(value, bool | int) and name.upper() not in _BYTES:
+    if isinstance(value, int) and name.upper() not in _BYTES:
         return value
     raise TypeError(f"{name} cannot be a {type(value).__name__}")
 
@@ -229,9 +236,10 @@ def _mapper() -> AttributeMapper:
     mapper = AttributeMapper()
     for name in _BYTES:
         mapper.register_handler(Attribute[name], lambda value: value.encode() if value == "" else bytes(value), bytes)
-    for attribute in (Attribute.CLASS, Attribute.KEY_TYPE, CLOUDHSM_PARAMETER_SET):
+    for attribute in (Attribute.CLASS, Attribute.KEY_TYPE, PARAMETER_SET, CLOUDHSM_PARAMETER_SET):
         mapper.register_handler(attribute, struct.Struct("L").pack, lambda value: struct.unpack("L", value)[0])
     mapper.register_handler(_NSS_DB, bytes, bytes)
+    mapper.register_handler(_DESTROYABLE, struct.Struct("?").pack, any)
     return mapper
 
 
@@ -250,7 +258,8 @@ def _attached(module: Module) -> lib:
     field = ctypes.c_void_p.from_address(id(library) + object.__basicsize__)
     ours = ctypes.cast(module.table, ctypes.c_void_p)
     if field.value != ours.value:
-        if lib.__mro__[1].__basicsize__ != object.__basicsize__ + 3 * ctypes.sizeof(field):
+        function_lists = (lib.__mro__[1].__basicsize__ - object.__basicsize__) // ctypes.sizeof(field)
+        if function_lists not in (1, 3):  # 0.10 added those of PKCS#11 3.0 and 3.2
             raise Refused(NOT_LOADED, f"this version of python-pkcs11 cannot use {module.path}")
         field.value = ours.value
     return library

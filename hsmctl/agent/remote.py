@@ -18,7 +18,7 @@ from typing import Any
 from hsmctl.agent.ckr import NOT_LOADED, Refused
 from hsmctl.agent.conversation import Conversation
 from hsmctl.agent.frame import ReadExactly
-from hsmctl.agent.host_python import install_advice, load_package
+from hsmctl.agent.host_python import load_package
 from hsmctl.agent.inventory import Module, ModuleSession
 from hsmctl.agent.listing import LISTINGS
 from hsmctl.agent.module_start import answer_requests, reserve_output, start_module
@@ -34,8 +34,8 @@ class _PackageMissing(Refused):
     """The operation was not begun, because python-pkcs11 cannot be used."""
 
     def reply(self, number: object) -> dict[str, object]:
-        """The error reply, with the way to install the package."""
-        return {"id": number, "error": {"ckr": self.ckr, "what": self.what, "install": install_advice()}}
+        """The error reply, which says that the package is missing."""
+        return {"id": number, "error": {"ckr": self.ckr, "what": self.what, "needs_package": True}}
 
 
 def main(header: Mapping[str, Any], read_exactly: ReadExactly) -> None:
@@ -68,7 +68,8 @@ def _end_after_hangup() -> None:
 
 
 def _run_operation(name: str, module: Module, session: ModuleSession, args: Mapping[str, Any]) -> Mapping[str, object]:
-    if name not in WITHOUT_PACKAGE and (reason := _load_package_once()):
+    needs_package = name not in WITHOUT_PACKAGE and not args.get("only_to_show")
+    if needs_package and (reason := _load_package_once()):
         raise _PackageMissing("", reason)
     return OPERATIONS[name](module, session, args)
 

@@ -81,6 +81,8 @@ def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
         command = Command("sync check", cluster=cluster)
     elif plan.noun == "kms" and any(action.endswith("-kms-key") for action in actions):
         command = Command("kms key list", cluster=None)
+    elif plan.noun == "client" and not plan.account:
+        command = Command("token list", cluster=None)
     elif plan.subject == "clients" and plan.noun == "client":
         command = Command("client check", cluster=plan.steps[-1].inputs["cluster"])
     elif command is _NEXT_BY_NOUN["client"]:

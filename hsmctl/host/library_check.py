@@ -9,7 +9,6 @@ import logging
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import replace
-from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.base.clock import Clock
@@ -23,12 +22,12 @@ from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
-from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration
+from hsmctl.host.rules.client_check import CLI_FOLDER, ClientConfiguration, library_beside
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import not_served, serving
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, parse_address
 from hsmctl.token.replicas import NoLibrary, entry_replica
-from hsmctl.token.rules.replica import LIBRARY_FILE, Replica
+from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import time_share
 
 if TYPE_CHECKING:
@@ -140,12 +139,7 @@ class LibraryCheck:
         raise _joined_error(cluster_id, errors)
 
     def _library_address(self, host: str) -> str:
-        """The library is installed beside cloudhsm-cli."""
-        cli = next(entry.cli for entry in self._context.clients if entry.name == host)
-        programs = PurePosixPath(cli).parent
-        if programs.name != "bin" or programs.parent.as_posix() in ("/", "/usr", "/usr/local"):  # a link or wrapper
-            programs = PurePosixPath(CLI).parent
-        module = str(programs.with_name("lib") / LIBRARY_FILE)
+        module = library_beside(next(entry.cli for entry in self._context.clients if entry.name == host))
         return entry_replica(TokenEntry(name=host, module=module, host="" if host == LOCAL else host)).address
 
     def _check_implied(self, replica: Replica, deadline: float) -> None:

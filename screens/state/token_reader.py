@@ -55,4 +55,5 @@ class TokenReader:
 
 
 def _describe(connection: Connection, name: str) -> TokenFacts:
-    return connection.token_opener.look([connection.token(name)], _SECONDS, lambda _, token: token.objects.describe())
+    replicas = [connection.token(name)]
+    return connection.token_opener.look(replicas, _SECONDS, lambda _, token: token.objects.describe(only_to_show=True))

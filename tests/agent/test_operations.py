@@ -1,4 +1,4 @@
-"""The agent's operations on keys."""
+"""The agent's operations on keys, here and as a client host with Python 3.9 runs them."""
 
 from __future__ import annotations
 
@@ -12,12 +12,32 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from support.token.agent_conversation import Asking, flags_of
+from support.token.old_python import StockHost, old_python
+from support.token.softhsm_token import make_token
+
+from hsmctl.agent.operations_mechanism import mechanism_named
 
 DATA = bytes(range(48))
 CBC, CTR = {"iv": bytes(16).hex()}, {"iv": (bytes(15) + b"\1").hex()}
 GCM = {"iv": bytes(12).hex(), "aad": "aa", "tag_bits": 128}
 SYMMETRIC = [("AES_CBC", CBC), ("AES_CBC_PAD", CBC), ("AES_CTR", CTR), ("AES_GCM", GCM), ("AES_ECB", {})]
 SECRET = bytes(range(32))
+
+
+@pytest.fixture(scope="module")
+def stock_host(tmp_path_factory):
+    host = StockHost(tmp_path_factory.mktemp("home"), old_python("3.9"))
+    host.install_pinned_wheels()
+    return host
+
+
+@pytest.fixture(params=["here", pytest.param("python3.9", marks=pytest.mark.slow)])
+def asking(request, asking, tmp_path):
+    if request.param == "here":
+        yield asking
+        return
+    with request.getfixturevalue("stock_host").conversation(make_token(tmp_path, "replica")) as conversation:
+        yield Asking(conversation).log_in()
 
 
 def made(asking: Asking, kind: str, size: str, label: str, **attributes: dict[str, bool]) -> list[dict[str, Any]]:
@@ -151,13 +171,23 @@ def test_a_forbidden_use_is_refused_with_a_ckr_name(asking: Asking) -> None:
     assert asking.error("use", key=ref(key), how="destroy", data="", mechanism={}) == "CKR_ARGUMENTS_BAD"
 
 
+def test_attributes_and_mechanisms_of_newer_standards_reach_the_token(asking: Asking) -> None:
+    assert "destroyable" not in flags_of(put(asking, "lasting", destroyable=False))
+    wanted = {"kind": "ml-dsa", "size": "ML-DSA-65", "label": "", "id": "", "extractable": False}
+    assert asking.error("generate", **wanted) == "CKR_MECHANISM_INVALID"  # SoftHSM's answer
+
+
+def test_every_mechanism_can_be_tried(asking: Asking) -> None:
+    assert {"ECDSA", "AES_GCM"} <= {each["mechanism"] for each in asking.ok("probe")["tried"] if each["ended"] == "ok"}
+
+
 def test_a_token_is_described_with_its_mechanisms(asking: Asking) -> None:
     told = asking.ok("token")
-    by_name = {each["name"]: each for each in told["mechanisms"]}
+    by_number = {each["number"]: each for each in told["mechanisms"]}
 
     assert told["label"] == "replica"
-    assert by_name["AES_KEY_GEN"]["uses"] == ["generate"]
-    assert {"encrypt", "wrap"} <= set(by_name["RSA_PKCS_OAEP"]["uses"])
+    assert by_number[mechanism_named("AES_KEY_GEN")]["uses"] == ["generate"]
+    assert {"encrypt", "wrap"} <= set(by_number[mechanism_named("RSA_PKCS_OAEP")]["uses"])
 
 
 @pytest.mark.parametrize(
@@ -178,6 +208,7 @@ def test_a_benchmark_counts_the_operations_of_its_session_key(
     assert asking.listing() == before
 
 
+@pytest.mark.parametrize("asking", ["here"], indirect=True)
 def test_a_benchmark_refuses_keys_stored_on_the_token(asking: Asking) -> None:
     put(asking, "theirs", encrypt=True)
     module, session = asking.conversation.module, asking.conversation._session

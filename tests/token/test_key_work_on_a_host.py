@@ -16,18 +16,17 @@ import pytest
 from support.forked_runs import data, hsmctl, own_folder, shell
 from support.host.relay import Relay
 from support.host.sshd import prepared, public, running
+from support.token.old_python import old_python
 from support.token.softhsm_token import MODULE, PASSWORD, USER, make_token
 
 from hsmctl import agent
-from hsmctl.agent.host_python import REQUIREMENT
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.ssh_config import SshAddress
 from hsmctl.token.io.address import ModuleAddress, RemoteAddress
-from hsmctl.token.io.remote_agent import MODULES, open_remote
+from hsmctl.token.io.remote_agent import MODULES, PACKAGE_MODULES, open_remote
 
 NAME = f"python3.{sys.version_info.minor}"
 PACKAGES = Path(f"host/.local/share/hsmctl/{NAME}/lib/{NAME}/site-packages")
-PYENV = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"), "versions")
 OWN_ENVIRONMENT = dict(os.environ)
 LOSES_AN_ANSWER = """
 import os, subprocess, threading
@@ -100,8 +99,12 @@ def test_without_the_package_keys_are_listed_and_the_error_says_how_to_install_i
     configure(python_without_packages())
     hsmctl("key list", says="mac")
     hsmctl("key show mac", says="mac")
+    hsmctl("token list", says="SoftHSM")
+    hsmctl("token show", says="AES_KEY_GEN")
     refusal = hsmctl("key generate aes --label new", (2,), "does not have the package python-pkcs11").err
-    assert f"-m venv ~/.local/share/hsmctl/{NAME} && " in refusal
+    assert "hsmctl client fix app1 --packages-only" in refusal
+    hsmctl("client check", (1,), "hsmctl client fix app1 --packages-only")
+    hsmctl("client fix app1 --wheels token", (5,), "lacks python-pkcs11 0.10.1")
     assert "may have been" not in refusal
     assert not Path("host/.local").exists()
 
@@ -115,29 +118,19 @@ def test_without_the_package_keys_are_listed_and_the_error_says_how_to_install_i
     hsmctl("key mac mac message --out out")
 
 
-def old_python(version):
-    """A Python of pyenv, or one on the PATH; there, pyenv also has programs that do not run."""
-    python = next(PYENV.glob(f"{version}.*/bin/python3"), None) or shutil.which(f"python{version}")
-    if not python or subprocess.run([python, "-V"], capture_output=True, check=False).returncode:
-        pytest.skip(f"Python {version} is not installed")
-    return python
-
-
 @pytest.mark.slow
-def test_python_3_9_lists_and_shows_keys(relay):
-    hsmctl("key generate ec --label signer")
-    configure(old_python("3.9"))
-    hsmctl("key list", says="signer")
-    hsmctl("key show signer", says="signer")
-    hsmctl("key sign signer message --out out", (2,), "needs Python 3.10 or newer")
-
-
-@pytest.mark.slow
-def test_python_3_10_encrypts_after_the_printed_commands_have_installed_the_package(relay):
-    configure(old_python("3.10"))
-    refusal = hsmctl("key generate aes --label new", (2,)).err
-    commands = refusal.partition("run as the same user: ")[2].replace("~", str(Path("host").absolute()))
-    subprocess.run(commands, shell=True, env=OWN_ENVIRONMENT, check=True)  # with the settings of pip
+@pytest.mark.parametrize("version", ["3.9", "3.10"])
+def test_a_stock_python_encrypts_after_the_printed_command_has_installed_the_packages(relay, version):
+    configure(old_python(version))
+    hsmctl("key list")
+    printed = hsmctl("key generate aes --label new", (2,)).err.rpartition("hsmctl ")[2]
+    subprocess.run(
+        [sys.executable, "-m", "hsmctl", *printed.split()],
+        env={**OWN_ENVIRONMENT, **{name: value for name, value in os.environ.items() if name.startswith("HSMCTL_")}},
+        check=True,
+    )  # with the settings of pip
+    hsmctl("client check", says="ready for key operations")
+    hsmctl("client fix app1", (5,), "nothing to change")
     hsmctl("key generate aes --label new --for data")
     os.truncate("message", 3_000_000)
     hsmctl("key encrypt new message --algorithm aes-ctr --out encrypted")
@@ -189,8 +182,7 @@ def is_awaited(locked_file):
     return any("->" in line and f":{locked_file.stat().st_ino} " in line for line in locks)
 
 
-def test_the_agent_keeps_to_the_grammar_of_python_3_9_and_asks_for_the_package_that_hsmctl_has():
+def test_the_agent_keeps_to_the_grammar_of_python_3_9():
     folder = Path(agent.__file__).parent
-    for name in MODULES:
+    for name in (*MODULES, *PACKAGE_MODULES):
         ast.parse((folder / f"{name}.py").read_text(), feature_version=(3, 9))
-    assert f'"{REQUIREMENT}"' in (Path(__file__).parents[2] / "pyproject.toml").read_text()

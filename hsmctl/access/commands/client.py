@@ -9,14 +9,16 @@ from functools import partial
 import click
 
 from hsmctl.access.client_setup import OTHER_CLUSTER, CertificatePaths, ClientSetups
+from hsmctl.access.key_packages import KeyOperations, KeyPackages
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.settings.hints import ADD_CLIENT
+from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.text_format import counted, some
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
@@ -81,11 +83,14 @@ class ClientCheck:
     """A check of client hosts."""
 
     cluster_id: str
+    """Empty in a context that has only tokens."""
     hosts: int
     unreachable: int
     findings: tuple[FindingRow, ...]
     sync_check: str | None = None
     """What the last sync check of the cluster found, with its age."""
+    key_operations: tuple[KeyOperations, ...] = ()
+    """For each host that was read. Applications do not need them, so they count only in a context without AWS."""
 
 
 @verb("list", "hsmctl -c prod client list", "hsmctl --lab client list -o json")
@@ -105,11 +110,13 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
 
     Each component of SDK 5 has its own configuration, so each one is checked: addresses, CA, client certificate,
     availability check, retry mode, file modes. Nobody is logged in. Exit 1 if something is wrong, 6 if a host could not
-    be read.
+    be read. It also says whether hsmctl's key operations are possible on each host.
 
     For the network path to the HSMs use `net explain`.
     """
     connection = session.connection
+    if has_only_tokens(connection.context) and not cluster:
+        return _check_token_hosts(session, hosts or _key_hosts(session, None), deadline)
     session.check_account(cluster)
     target = _selected(session, cluster)
     rows: list[FindingRow] = []
@@ -123,12 +130,14 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
             checked |= {Subject(topic, name) for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
             rows += map(_row, outcome.value)
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
+    read_hosts = [name for name in names if Subject(Topic.CLIENT, name) in checked]
     document = ClientCheck(
         cluster_id=target.cluster_id,
         hosts=len(names),
-        unreachable=sum(Subject(Topic.CLIENT, name) not in checked for name in names),
+        unreachable=len(names) - len(read_hosts),
         findings=sorted_rows,
         sync_check=other_findings(session, target, checked),
+        key_operations=connection.use(KeyPackages).check(read_hosts, max(1.0, deadline - session.age())),
     )
     return session.show(CHECK, document, region=target.region, code=_exit_code(document))
 
@@ -231,17 +240,33 @@ def configure(
 @click.argument("host", type=Completed("client"), nargs=-1)
 @_all_option
 @_ca_option
+@click.option("--packages-only", is_flag=True, help="Only install the Python packages for key operations.")
+@click.option("--wheels", metavar="FOLDER", default="", help="Folder with their wheels. Default: download with pip.")
 @_cluster_option
 @changes
 def fix(
-    session: Session, *, host: tuple[str, ...], all_hosts: bool, ca: str, cluster: str | None, options: ChangeOptions
+    session: Session,
+    *,
+    host: tuple[str, ...],
+    all_hosts: bool,
+    ca: str,
+    packages_only: bool,
+    wheels: str,
+    cluster: str | None,
+    options: ChangeOptions,
 ) -> int:
-    """Fix what `client check` reports on hosts: addresses, CA file, retry mode, file modes.
+    """Fix what `client check` reports on hosts: addresses, CA file, retry mode, file modes, missing packages.
+
+    The packages for key operations are fetched on this machine and unpacked in the login's home folder; the host needs
+    no root, pip or package index.
 
     The availability check stays as it is, because it may be off on purpose. The clock is not changed either.
     """
     _check_selection("fix", host, all_hosts=all_hosts)
-    plan_one = partial(session.connection.use(ClientSetups).plan_fix, ca=ca)
+    if packages_only or (has_only_tokens(session.connection.context) and not cluster):
+        packages = session.connection.use(KeyPackages)
+        return run_change(session, options, lambda: packages.plan(host or _key_hosts(session, cluster), wheels))
+    plan_one = partial(session.connection.use(ClientSetups).plan_fix, ca=ca, wheels=wheels)
     return run_change(session, options, lambda: _plan_for_hosts(session, cluster, host, "fix", plan_one))
 
 
@@ -276,6 +301,35 @@ def _selected(session: Session, name: str | None) -> Cluster:
     cluster = session.connection.account.only(name)
     session.out.risk = risk_of(cluster)
     return cluster
+
+
+def _key_hosts(session: Session, cluster: str | None) -> tuple[str, ...]:
+    """The client hosts of the cluster, or without one those of the context."""
+    connection = session.connection
+    target = _selected(session, cluster) if cluster else None
+    return connection.host_names(target, connection.clients.names())
+
+
+def _check_token_hosts(session: Session, hosts: Sequence[str], seconds: float) -> int:
+    """Check the hosts of a context without AWS, where key operations are all that they are for."""
+    if not hosts:
+        raise Conflict("no client host", "the context has none", ADD_CLIENT)
+    results = session.connection.use(KeyPackages).check(hosts, seconds)
+    document = ClientCheck(
+        cluster_id="",
+        hosts=len(hosts),
+        unreachable=sum(result.possible is None for result in results),
+        findings=tuple(map(_key_operations_row, results)),
+        key_operations=results,
+    )
+    return session.show(CHECK, document, code=_exit_code(document))
+
+
+def _key_operations_row(result: KeyOperations) -> FindingRow:
+    level = {True: FindingLevel.OK, False: FindingLevel.BAD, None: FindingLevel.UNKNOWN}[result.possible]
+    return FindingRow(
+        host=result.host, component="host", what="key operations", level=level, says=result.says, fix=result.fix
+    )
 
 
 def _check_selection(verb_name: str, hosts: Sequence[str], *, all_hosts: bool) -> None:
@@ -377,13 +431,28 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
         for row in rows
         if _is_covered_by_fix(row.fix)
     )
+    if not document.cluster_id:
+        return
     tested_hosts = {row.host for row in document.findings if row.what in ("connection", "reached", OTHER_CLUSTER)}
     untested_hosts = dict.fromkeys(row.host for row in document.findings if row.host not in tested_hosts)
     if untested_hosts:
         names = ", ".join(untested_hosts)
         yield f"Skipped the connection test on {names} (needs cloudhsm-cli and an initialized, ACTIVE HSM)"
+    yield from _key_operations_lines(document.key_operations)
     if document.sync_check:
         yield document.sync_check
+
+
+def _key_operations_lines(results: Sequence[KeyOperations]) -> Iterator[str]:
+    if ready_hosts := [result.host for result in results if result.possible]:
+        yield f"Key operations are possible on {some(ready_hosts)}"
+    for result in results:
+        if result.possible is None:
+            yield f"Could not tell whether key operations are possible on {result.host}: {result.says}"
+        elif not result.possible:
+            yield f"Key operations are not possible on {result.host}: {result.says}"
+        if result.fix:
+            yield "   next: " + result.fix
 
 
 def _is_covered_by_fix(fix: str | None) -> bool:
@@ -409,6 +478,8 @@ def _summary(document: ClientCheck) -> str:
         return f"{mark.glyph} {counted(errors, 'error')}, {counted(warnings, 'warning')} on {clients}"
     if document.unreachable:
         return f"{Mark.UNREADABLE.glyph} {document.unreachable} of {clients} could not be read"
+    if not document.cluster_id:
+        return f"{Mark.REPORTED.glyph} {clients} ready for key operations"
     return f"{Mark.REPORTED.glyph} {clients} configured for {document.cluster_id}"
 
 

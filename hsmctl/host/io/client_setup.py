@@ -9,11 +9,15 @@ from __future__ import annotations
 
 import base64
 import json
+import platform
 import re
+import sys
+import time
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import replace
 from datetime import UTC, datetime
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -23,12 +27,16 @@ from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.settings.hints import ALLOW_SUDO
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.client_hosts import HostConnections
-from hsmctl.host.io.context_clients import ContextClients
+from hsmctl.host.io.context_clients import CONNECT_SECONDS, ContextClients
 from hsmctl.host.io.host_files import HostFiles, check_no_sdk3, parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component, ConfiguredCluster
-from hsmctl.host.rules.probe import PORTS
+from hsmctl.host.rules.probe import LOCAL, PORTS
 from hsmctl.host.rules.sudo import sudo_fix
+from hsmctl.host.rules.wheels import HostPython
+from hsmctl.token.io.remote_agent import describe_python
 
+_WHEEL_SECONDS = 300.0
+"""For sending 2 MB; Session Manager can be slow."""
 _LOOK = (
     "sh",
     "-c",
@@ -79,6 +87,8 @@ class HostClients:
 
     def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:
         self._clients = ContextClients(hosts, entries, clock)
+        self._hosts = hosts
+        self._pythons = {entry.name: entry.python for entry in entries}
 
     def names(self) -> tuple[str, ...]:
         """The names of the hosts, in the order of the context."""
@@ -114,6 +124,19 @@ class HostClients:
                 missing=missing,
                 unreadable=unreadable,
             )
+
+    def python(self, host: str, libraries: Sequence[str], wheels: Sequence[bytes] = ()) -> HostPython:
+        """The Python for key operations on a host, after these wheels were unpacked for it.
+
+        Raises:
+            NoPython: the host has none that is new enough.
+        """
+        if host == LOCAL:
+            return _own_python(libraries)
+        deadline = time.monotonic() + (_WHEEL_SECONDS if wheels else CONNECT_SECONDS)
+        with closing(self._hosts.remote(host, deadline)) as machine:
+            answer = describe_python(machine, self._pythons.get(host, ""), libraries, wheels, deadline)
+        return HostPython(**{**answer, "problem": printable(answer["problem"])})
 
     def read(self, host: str, path: str) -> str:
         """Read a file that a configuration names."""
@@ -183,6 +206,15 @@ class HostClients:
             run = files.run(_as_root(entry, _INSTALL), f"{path}\n{certificate}".encode())
             if run.status:
                 raise _refused(entry, path, run.stderr.decode(errors="replace"))
+
+
+def _own_python(libraries: Sequence[str]) -> HostPython:
+    """On this machine the agent runs in hsmctl's Python, which needs no wheels."""
+    return HostPython(
+        path=sys.executable,
+        version=platform.python_version(),
+        has_library=any(Path(library).exists() for library in libraries),
+    )
 
 
 def _with_addresses(text: str, cluster_id: str, addresses: Sequence[str]) -> str:

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
+from pathlib import PurePosixPath
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
@@ -17,6 +18,7 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.hints import ALLOW_SUDO
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.rules.probe import PORTS
+from hsmctl.token.rules.replica import LIBRARY_FILE
 
 _FIRST_FOR_HSM2 = (5, 9)
 _OLDEST_SUPPORTED = (5, 15)
@@ -157,6 +159,14 @@ class ExpectedClient:
     foreign: Mapping[str, str] = field(default_factory=dict)
     """The ids of other clusters, by the addresses of their HSMs."""
     has_single_hsm: bool = False
+
+
+def library_beside(cli: str) -> str:
+    """The path of CloudHSM's PKCS#11 library on a host with this setting `cli`."""
+    programs = PurePosixPath(cli).parent
+    if programs.name != "bin" or programs.parent.as_posix() in ("/", "/usr", "/usr/local"):  # a link or wrapper
+        programs = PurePosixPath(CLI).parent
+    return str(programs.with_name("lib") / LIBRARY_FILE)
 
 
 def expected_addresses(hsms: Sequence[Hsm], configured: Sequence[str]) -> tuple[str, ...]:

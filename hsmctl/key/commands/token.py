@@ -101,7 +101,7 @@ def show_token(session: Session, choice: TokenChoice) -> int:
     """Show a token and its mechanisms."""
 
     def look(replica: Replica, token: Token) -> TokenShown:
-        facts = token.objects.describe()
+        facts = token.objects.describe(only_to_show=True)
         choice.note_answer(replica)
         return TokenShown(name=replica.name, uri=_uri(replica, facts), facts=facts)
 
@@ -133,7 +133,8 @@ noun = Noun("token", "Show and test PKCS#11 tokens.", list_tokens, show_token, e
 def _row(session: Session, replica: Replica, seconds: float) -> TokenRow:
     """Describe a token, or report the error. A refused login stops the list: other tokens may use the same PIN."""
     try:
-        facts = session.connection.token_opener.look([replica], seconds, lambda _, token: token.objects.describe())
+        opener = session.connection.token_opener
+        facts = opener.look([replica], seconds, lambda _, token: token.objects.describe(only_to_show=True))
     except Denied:
         raise
     except HsmctlError as error:

@@ -18,7 +18,7 @@ def main(library: str, python: str, *words: str) -> None:
     if not header_line:
         return
     header = json.loads(header_line)
-    module = Path(header["module"])
+    module = Path(header.get("module", ""))
     if module.exists() and module.resolve() == Path(library).resolve():
         from hsmctl.lab.client.library import stand_in
 

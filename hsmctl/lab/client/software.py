@@ -54,10 +54,11 @@ def _install_library(installation: Installation, python_folder: Path) -> None:
     """Write a placeholder for the PKCS#11 library, and put a script that knows it before each Python of the machine."""
     note = f"A placeholder of hsmctl's lab. Only hsmctl's agent can use it, started by {python_folder}/python3.\n"
     write_private(installation.library, note.encode())
-    pythons = {"python3": sys.executable}
+    pythons = {}
     for name in PYTHONS:
         if python := shutil.which(name, path=SYSTEM_PATH):
             pythons[name] = python
+    pythons["python3"] = sys.executable  # it has python-pkcs11, as a host has after `client fix`
     for name, python in pythons.items():
         unless_agent = f'[ "$4" = {shlex.quote(BOOT)} ] || exec {shlex.quote(python)} "$@"\n'
         _launcher(python_folder / name, unless_agent, "hsmctl.lab.client.python", str(installation.library), python)

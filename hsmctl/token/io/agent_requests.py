@@ -66,10 +66,10 @@ class TokenObjects:
         """Change attributes of an object; always refused by CloudHSM's library."""
         return self._one("change", {"key": key_reference(key), "template": to_json(template)})
 
-    def describe(self) -> TokenFacts:
-        """Describe the token and its mechanisms."""
-        raw = self._ask("token", {})
-        mechanisms = tuple(MechanismInfo(**{**each, "uses": tuple(each["uses"])}) for each in raw["mechanisms"])
+    def describe(self, *, only_to_show: bool = False) -> TokenFacts:
+        """Describe the token and its mechanisms. Plans begin with this, so it refuses a host that cannot use keys."""
+        raw = self._ask("token", {"only_to_show": only_to_show})
+        mechanisms = tuple(map(_mechanism_info, raw["mechanisms"]))
         facts = {name: raw[name] for name in TokenFacts.__dataclass_fields__ if name != "mechanisms"}
         return TokenFacts(**facts, mechanisms=mechanisms)
 
@@ -198,6 +198,19 @@ def _mechanism(mechanism: Mechanism) -> dict[str, object]:
         "seasoning": mechanism.hkdf_salt.hex(),  # a running lab of an earlier version knows it by this name
         "info": mechanism.info.hex(),
     }
+
+
+def _mechanism_info(raw: Mapping[str, Any]) -> MechanismInfo:
+    """A listed mechanism. It is named here, because a client host may lack python-pkcs11."""
+    name = raw["name"] or _standard_mechanisms().get(raw["number"], f"0x{raw['number']:08X}")
+    return MechanismInfo(**{**raw, "name": name, "uses": tuple(raw["uses"])})
+
+
+@lru_cache(maxsize=1)
+def _standard_mechanisms() -> Mapping[int, str]:
+    import pkcs11  # slow to import
+
+    return {int(mechanism): mechanism.name.lstrip("_") for mechanism in pkcs11.Mechanism}
 
 
 def _output(answer: Mapping[str, Any]) -> KeyOutput:

@@ -26,6 +26,7 @@ from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, T
 from hsmctl.token.io.agent_channel import AGENT, Channel, open_module, open_node
 from hsmctl.token.io.agent_requests import TokenObjects, TokenSpeed, TokenUses, parse_keys
 from hsmctl.token.login import Login
+from hsmctl.token.rules.agent_host import install_packages_command
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeySpec
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.rules.return_values import RETRIED
@@ -303,8 +304,8 @@ class Token:
             match reply:
                 case None:
                     raise ConnectionResetError("the other side closed the connection")
-                case {"error": {"what": str(why), "install": str(advice)}}:
-                    raise self._package_error(why, advice)
+                case {"error": {"what": str(why), "needs_package": True}}:
+                    raise self._package_error(why)
                 case {"error": {"ckr": str(ckr), "what": str(what)}}:
                     raise token_error(self._replica, self._user, ckr, what, self._library_output())
                 case {"id": self._asked, "ok": dict(answer)}:
@@ -314,11 +315,11 @@ class Token:
                 case _:
                     raise Malformed("the reply belongs to a different request")
 
-    def _package_error(self, why: str, advice: str) -> UsageError:
+    def _package_error(self, why: str) -> UsageError:
         """The error of a client host without python-pkcs11. Nothing was changed."""
         address = parse_address(self._replica.address)
         host = address.host if isinstance(address, RemoteAddress) else self._name
-        return UsageError(f"{host} can only list and compare keys", printable(why), f"on {host}, {printable(advice)}")
+        return UsageError(f"{host} can only list and compare keys", printable(why), install_packages_command(host))
 
     def _library_output(self) -> list[str]:
         """The lines that the library wrote since the last reply; they are logged too."""

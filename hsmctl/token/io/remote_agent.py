@@ -9,32 +9,33 @@ import hashlib
 import json
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from hsmctl import __version__, agent
 from hsmctl.agent.boot import BOOT, PYTHONS
 from hsmctl.base.bytestream import ByteStream
-from hsmctl.base.errors import Unreachable
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.errors import Unreachable, reason
 from hsmctl.base.text_format import printable
 from hsmctl.token.io.address import RemoteAddress
+from hsmctl.token.rules.agent_host import NoPython, newer_python_fix
 
 _logger = logging.getLogger(__name__)
-_START = """ability=$1 boot=$2 best= oldest=
+_START = """ability=$1 boot=$2 best=
 shift 2
 for python; do
   case $python in "~/"*) python=$HOME/${python#??};; esac
   case $("$python" -I -S -c "$ability" </dev/null 2>/dev/null) in
     *operations) best=$python; break;;
-    *installing) best=${best:-$python};;
-    *listing) oldest=${oldest:-$python};;
+    *listing) best=${best:-$python};;
   esac
 done
-if [ -n "$best$oldest" ]; then echo; exec "${best:-$oldest}" -I -S -c "$boot"; fi
+if [ -n "$best" ]; then echo; exec "$best" -I -S -c "$boot"; fi
+printf '%s,' "$([ -r /etc/os-release ] && . /etc/os-release; echo "$ID,$VERSION_ID")"
 if command -v "$1" >/dev/null; then echo "$("$1" --version 2>&1) as $1"; else echo "no $1"; fi"""
-"""Prints an empty line and starts the first Python that can do the most, or prints what the host has instead."""
+"""Prints an empty line and starts the first Python that can do the most, or prints the system and its Python."""
 _FOLDER = Path(agent.__file__).parent
 COMMAND = ("sh", "-c", _START, "sh", (_FOLDER / "host_python.py").read_text(), BOOT)
 """The command on the client host; the Pythons to choose from are appended."""
@@ -44,6 +45,8 @@ MODULES = (
     *("operations_bench", "operations_probe", "operations", "host_python", "remote"),
 )
 """The agent's modules, each after those that it imports."""
+PACKAGE_MODULES = ("host_python", "host_packages")
+"""The same for the program that describes a host's Python and installs wheels."""
 
 
 class Process(ByteStream, Protocol):
@@ -56,6 +59,8 @@ class Process(ByteStream, Protocol):
 
 class Host(Protocol):
     """A client host on which hsmctl can run programs."""
+
+    name: str
 
     def open_process(self, command: tuple[str, ...], deadline: float) -> Process:
         """Start the program.
@@ -84,32 +89,68 @@ def open_remote(address: RemoteAddress, hosts: Hosts, deadline: float, python: s
     Raises:
         HsmctlError: The login to the host failed, or it has no Python that is new enough.
     """
-    pythons = (python,) if python else PYTHONS
-    host = hosts(address.host, deadline)
-    try:
-        process = host.open_process((*COMMAND, *pythons), deadline)
-        _check_started(process, address.host, deadline)
-        process.send(_header_and_sources(address, deadline), deadline)
-    except BaseException:
-        host.close()
-        raise
+    header = {
+        "module": address.module.path,
+        "environment": dict(address.module.environment),
+        "parameters": address.module.parameters,
+        "version": __version__,
+        "seconds": max(0.0, deadline - time.monotonic()),
+    }
+    with ExitStack() as unless_started:
+        host = unless_started.enter_context(closing(hosts(address.host, deadline)))
+        process = _start_python(host, python, deadline)
+        process.send(_program(host.name, MODULES, header), deadline)
+        unless_started.pop_all()
     return RemoteChannel(host, process, deadline)
 
 
-def _check_started(process: Process, host: str, deadline: float) -> None:
-    """Read the line that says whether a Python has started."""
-    line = b""
-    while b"\n" not in line:
+def describe_python(
+    host: Host, python: str, libraries: Sequence[str], wheels: Sequence[bytes], deadline: float
+) -> Mapping[str, Any]:
+    """The answer of `agent.host_packages` in the Python that the agent would get, after it has installed the wheels.
+
+    Raises:
+        NoPython: The host has no Python that is new enough.
+        Unreachable: It did not answer.
+    """
+    header = {"libraries": libraries, "wheels": [(len(wheel), hashlib.sha256(wheel).hexdigest()) for wheel in wheels]}
+    try:
+        process = _start_python(host, python, deadline)
+        process.send(_program(host.name, PACKAGE_MODULES, header) + b"".join(wheels), deadline)
+        answer: Mapping[str, Any] = json.loads(_read_through(process, b"}\n", deadline).splitlines()[-1])
+    except (OSError, ValueError) as error:
+        host.retire()
+        fix = f"check the load of {host.name} and the connection to it"
+        raise Unreachable(f"no answer from Python on {host.name}", reason(error), fix) from error
+    return answer
+
+
+def _start_python(host: Host, python: str, deadline: float) -> Process:
+    """Start the host's best Python, or the one that its settings name; it waits for a program."""
+    process = host.open_process((*COMMAND, *((python,) if python else PYTHONS)), deadline)
+    line = _read_through(process, b"\n", deadline).decode(errors="replace").partition("\n")[0]
+    if not line:
+        return process
+    system, _, rest = line.partition(",")
+    release, _, instead = rest.partition(",")
+    fix = newer_python_fix(system, release)
+    if python:
+        fix = f"correct or remove the setting python of the client {host.name}"
+    why = f"tokens need Python 3.9 or newer, and it has {printable(instead or line)}"
+    raise NoPython(f"Python on {host.name} is missing or too old", why, fix)
+
+
+def _read_through(process: Process, end: bytes, deadline: float) -> bytes:
+    """The output of a program that prints nothing more after `end`."""
+    printed = b""
+    while end not in printed:
         part = process.receive(deadline)
         if part is None:
             raise TimeoutError("timed out")
         if not part:
             raise ConnectionResetError(process.complaint() or "the token agent ended")
-        line += part
-    if version := line.decode(errors="replace").partition("\n")[0]:
-        why = f"tokens need Python 3.9 or newer, and it has {printable(version)}"
-        fix = toml_hint("install python3.11 or newer there, or name it for this client", "python", table="clients")
-        raise Unreachable(f"Python on {host} is missing or too old", why, fix)
+        printed += part
+    return printed
 
 
 class RemoteChannel:
@@ -152,17 +193,10 @@ class RemoteChannel:
         self._host.close()
 
 
-def _header_and_sources(address: RemoteAddress, deadline: float) -> bytes:
-    """The header line that describes what follows, and the agent's source code."""
-    sources = [(f"{agent.__name__}.{name}", (_FOLDER / f"{name}.py").read_bytes()) for name in MODULES]
-    digest = hashlib.sha256(b"".join(source for _, source in sources)).hexdigest()
-    _logger.info("the agent sent to %s has the SHA-256 %s", address.host, digest)
-    header = {
-        "sources": [(name, len(source)) for name, source in sources],
-        "module": address.module.path,
-        "environment": dict(address.module.environment),
-        "parameters": address.module.parameters,
-        "version": __version__,
-        "seconds": max(0.0, deadline - time.monotonic()),
-    }
-    return json.dumps(header).encode() + b"\n" + b"".join(source for _, source in sources)
+def _program(host: str, modules: Sequence[str], header: Mapping[str, object]) -> bytes:
+    """The header line, with a description of what follows, and the source code of these modules of the agent."""
+    sources = {f"{agent.__name__}.{name}": (_FOLDER / f"{name}.py").read_bytes() for name in modules}
+    code = b"".join(sources.values())
+    _logger.info("the agent sent to %s has the SHA-256 %s", host, hashlib.sha256(code).hexdigest())
+    sizes = [(name, len(source)) for name, source in sources.items()]
+    return json.dumps({**header, "sources": sizes}).encode() + b"\n" + code

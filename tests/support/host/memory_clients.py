@@ -23,9 +23,13 @@ from hsmctl.host.rules.mtls import Anchor, MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumToken, QuorumTopic, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmInfo, HsmUser, Role, check_may_log_in, find
+from hsmctl.host.rules.wheels import HostPython
 from hsmctl.token.login import Login
 
 ADMIN_PASSWORD = "correct horse"
+STOCK_PYTHON = HostPython(
+    path="/usr/bin/python3", version="3.9.23", abi="cpython-3.9", machine="x86_64", has_library=True
+)
 
 
 @dataclass(frozen=True)
@@ -409,6 +413,7 @@ class MemoryClients:
     """The configured path of the client certificate of each host."""
     skew: timedelta = timedelta()
     components: tuple[str, ...] = ("cli", "pkcs11")
+    host_python: HostPython = STOCK_PYTHON
 
     def names(self) -> tuple[str, ...]:
         return tuple(self.hosts)
@@ -435,6 +440,11 @@ class MemoryClients:
             for name in self.components
         )
         return ClientState(host=host, components=components, ca_files={"/ca": self.ca}, time=self.now() + self.skew)
+
+    def python(self, host: str, libraries: Sequence[str], wheels: Sequence[bytes] = ()) -> HostPython:
+        if wheels:
+            self.host_python = replace(self.host_python, problem="")
+        return self.host_python
 
     def read(self, host: str, path: str) -> str:
         if host not in self.certificates:

@@ -35,7 +35,7 @@ class Asking:
         return str(reply["error"]["ckr"])
 
     def greet(self) -> Asking:
-        self.ok("hello", protocol=PROTOCOL, version=VERSION)
+        self.ok("hello", protocol=PROTOCOL, version=self.conversation.version)
         return self
 
     def log_in(self) -> Asking:

@@ -73,7 +73,7 @@ class FakeObjects:
             raise DeviceError("the token refused", "no objects are what was meant", ckr="CKR_OBJECT_HANDLE_INVALID")
         return found[0]
 
-    def describe(self) -> TokenFacts:
+    def describe(self, *, only_to_show: bool = False) -> TokenFacts:
         mechanisms = tuple(
             MechanismInfo(number=number, name=name, least=None, most=None, uses=("sign", "encrypt", "wrap"))
             for number, name in enumerate(OFFERED)

@@ -1,0 +1,175 @@
+"""Whether key operations are possible on a client host, and the step that installs the packages they need."""
+
+from __future__ import annotations
+
+import shlex
+import threading
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each_within
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import some
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.uses import Uses, absolute
+from hsmctl.connection import Connection, Service
+from hsmctl.host.io.wheel_files import download_wheels, read_wheels
+from hsmctl.host.rules.client_check import library_beside
+from hsmctl.host.rules.wheels import HostPython, WheelSet
+from hsmctl.token.rules.agent_host import NoPython, install_packages_command
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyOperations:
+    """Whether a client host has what key operations need: a PKCS#11 library, Python and python-pkcs11."""
+
+    host: str
+    possible: bool | None
+    """Null if the host could not be read."""
+    says: str
+    fix: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class _InstallInputs(Inputs):
+    """A client host, and the folder of the wheels if pip is not to download them."""
+
+    host: str
+    wheels: str | None = None
+
+
+class KeyPackages(Service):
+    """python-pkcs11 and asn1crypto on the client hosts."""
+
+    def __init__(self, connection: Connection) -> None:
+        super().__init__(connection)
+        self._contents: dict[tuple[WheelSet, str | None], tuple[bytes, ...]] = {}
+        self._fetching = threading.Lock()
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """How the step is run. It can be repeated."""
+        return {AccessAction.INSTALL_PACKAGES: Runner(self._install, lambda _, __: None, uses=_install_uses)}
+
+    def check(self, hosts: Sequence[str], seconds: float) -> tuple[KeyOperations, ...]:
+        """Ask the hosts at the same time. No library is loaded, and nothing is written."""
+        outcomes = dict(each_within(hosts, self._check_host, clock=self.clock, seconds=seconds))
+        results = []
+        for host in hosts:
+            outcome = outcomes[host]
+            if isinstance(outcome, Failed):
+                error = outcome.error
+                results.append(KeyOperations(host=host, possible=None, says=str(error), fix=error.hint or None))
+            else:
+                results.append(outcome.value)
+        return tuple(results)
+
+    def plan(self, hosts: Sequence[str], folder: str = "") -> Plan:
+        """Plan to install the packages on the hosts that lack them. It needs neither AWS nor a CloudHSM client.
+
+        Raises:
+            Conflict: no host lacks them.
+            HsmctlError: a host has no Python that wheels are pinned for, or the wheels cannot be had.
+        """
+        pythons = {host: self._python(host) for host in hosts}
+        steps = {host: self._step(host, python, folder) for host, python in pythons.items() if python.problem}
+        if not steps:
+            raise Conflict("nothing to change", f"python-pkcs11 is installed on {some(hosts) or 'every host'}")
+        return Plan(
+            title=f"prepare {some(tuple(steps))} for key operations",
+            region="",
+            account="",
+            made_at=self.clock.now(),
+            cluster_id=None,
+            subject=f"client-{hosts[0]}" if len(hosts) == 1 else "clients",
+            steps=tuple(steps.values()),
+            noun="client",
+        )
+
+    def steps_if_needed(self, host: str, folder: str) -> tuple[Step, ...]:
+        """The step for a host that lacks only the packages for key operations; raises the errors of `plan`."""
+        try:
+            python = self._python(host)
+        except NoPython:
+            return ()
+        if python.has_library and python.problem and python.wheel_set:
+            return (self._step(host, python, folder),)
+        return ()
+
+    def _check_host(self, host: str) -> KeyOperations:
+        try:
+            python = self._python(host)
+        except NoPython as error:
+            return KeyOperations(host=host, possible=False, says=error.why, fix=error.hint)
+        if not python.has_library:
+            says = f"it has no {some(self._libraries(host))}"
+            return KeyOperations(host=host, possible=False, says=says, fix="install that PKCS#11 library there")
+        if python.problem:
+            fix = install_packages_command(host) if python.wheel_set else _install_by_hand(host, python)
+            return KeyOperations(host=host, possible=False, says=python.problem, fix=fix)
+        return KeyOperations(host=host, possible=True, says=f"Python {python.version} has python-pkcs11")
+
+    def _python(self, host: str) -> HostPython:
+        return self.connection.clients.python(host, self._libraries(host))
+
+    def _libraries(self, host: str) -> list[str]:
+        """The libraries of the tokens on a host, or else CloudHSM's."""
+        modules = [token.module for token in self.context.tokens if token.host == host]
+        cli = next((client.cli for client in self.context.clients if client.name == host), "")
+        return modules or [library_beside(cli)]
+
+    def _step(self, host: str, python: HostPython, folder: str) -> Step:
+        """The wheels are fetched now, so that no operation starts without them."""
+        inputs = _InstallInputs(host=host, wheels=absolute(folder) or None)
+        wheel_set = _wheel_set(host, python)
+        self._fetch(wheel_set, inputs.wheels)
+        says = f"unpack {wheel_set} in ~/.local/share/hsmctl on {host}"
+        return Step(action=AccessAction.INSTALL_PACKAGES, says=says, inputs=inputs.stored())
+
+    def _fetch(self, wheel_set: WheelSet, folder: str | None) -> tuple[bytes, ...]:
+        with self._fetching:
+            if (wheel_set, folder) not in self._contents:
+                contents = read_wheels(wheel_set, Path(folder)) if folder else download_wheels(wheel_set)
+                self._contents[wheel_set, folder] = contents
+            return self._contents[wheel_set, folder]
+
+    def _install(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        inputs = _InstallInputs.of(step.inputs)
+        yield f"sending the wheels to {inputs.host}"
+        python = self._python(inputs.host)
+        if python.problem:
+            wheels = self._fetch(_wheel_set(inputs.host, python), inputs.wheels)
+            python = self.connection.clients.python(inputs.host, (), wheels)
+        if python.problem:
+            fix = "the login needs 10 MB in its home folder, on a file system without noexec"
+            raise Conflict(f"python-pkcs11 was not installed on {inputs.host}", python.problem, fix)
+        return {}
+
+
+def _install_uses(step: Step, _: StepResults) -> Uses:
+    inputs = _InstallInputs.of(step.inputs)
+    return Uses(files=(inputs.wheels or "",), clients=(inputs.host,))
+
+
+def _wheel_set(host: str, python: HostPython) -> WheelSet:
+    if python.wheel_set is None:
+        raise _no_wheels_error(host, python)
+    return python.wheel_set
+
+
+def _no_wheels_error(host: str, python: HostPython) -> HsmctlError:
+    libc = "" if python.has_glibc else " without glibc"
+    why = f"hsmctl knows no wheels for {python.abi} on {python.machine}{libc}"
+    return Conflict(f"cannot install python-pkcs11 on {host}", why, _install_by_hand(host, python))
+
+
+def _install_by_hand(host: str, python: HostPython) -> str:
+    install = (python.path, "-m", "pip", "install", "--user", f"python-pkcs11=={python.pkcs11_version}")
+    return f"run as the same user on {host}: {shlex.join(install)}"

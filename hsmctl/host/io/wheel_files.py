@@ -1,0 +1,93 @@
+"""Gets pinned wheels on this machine: from a folder, or with pip as the operator has set it up."""
+
+from __future__ import annotations
+
+import hashlib
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from importlib.util import find_spec
+from pathlib import Path
+
+from hsmctl.base.child_process import run_limited
+from hsmctl.base.errors import Conflict, Unreachable, UsageError, explained, reason
+from hsmctl.base.secret import redact
+from hsmctl.base.text_format import printable
+from hsmctl.host.rules.wheels import Wheel, WheelSet
+
+_PIP_SECONDS = 90.0
+
+
+def read_wheels(wheel_set: WheelSet, folder: Path) -> tuple[bytes, ...]:
+    """The contents of the wheels in a folder, each with its pinned hash.
+
+    Raises:
+        UsageError: there is no such folder.
+        Conflict: it lacks a wheel.
+    """
+    if not folder.is_dir():
+        raise UsageError(f"--wheels {folder}", "no such folder", _download_elsewhere(wheel_set))
+    return tuple(_read_wheel(wheel, wheel_set, folder) for wheel in wheel_set.wheels)
+
+
+def download_wheels(wheel_set: WheelSet) -> tuple[bytes, ...]:
+    """The contents of the wheels, each with its pinned hash. pip's own settings say where they come from.
+
+    Raises:
+        Unreachable: there is no pip, or it failed.
+    """
+    what = f"cannot download {wheel_set}"
+    fix = _download_elsewhere(wheel_set)
+    pip = _pip()
+    if not pip:
+        raise Unreachable(what, "this machine has no pip", fix)
+    try:
+        with tempfile.TemporaryDirectory(prefix="hsmctl-wheels-") as folder:
+            requirements = Path(folder, "requirements.txt")
+            lines = (f"{wheel.requirement} --hash=sha256:{wheel.sha256}\n" for wheel in wheel_set.wheels)
+            requirements.write_text("".join(lines))
+            options = (*wheel_set.pip_options, "--no-input", "--retries=1", f"--dest={folder}")
+            run = run_limited((*pip, "download", *options, f"--requirement={requirements}"), _PIP_SECONDS)
+            if run.returncode:
+                raise Unreachable(what, f"pip failed: {_first_error(run.stderr)}", fix)
+            return read_wheels(wheel_set, Path(folder))
+    except subprocess.TimeoutExpired as error:
+        raise Unreachable(what, f"pip timed out after {_PIP_SECONDS:.0f} s", fix) from error
+    except OSError as error:
+        raise Unreachable(what, reason(error), fix) from error
+
+
+def _pip() -> tuple[str, ...]:
+    """The pip of hsmctl's environment; uv installs none there."""
+    if find_spec("pip"):
+        return (sys.executable, "-P", "-m", "pip")
+    program = shutil.which("pip3") or shutil.which("pip")
+    return (program,) if program else ()
+
+
+def _first_error(stderr: bytes) -> str:
+    lines = stderr.decode(errors="replace").strip().splitlines() or ["it printed no error"]
+    line = next((line for line in lines if line.startswith("ERROR: ")), lines[-1])
+    return printable(redact(line.removeprefix("ERROR: ")))
+
+
+def _read_wheel(wheel: Wheel, wheel_set: WheelSet, folder: Path) -> bytes:
+    candidates = sorted(folder.glob(wheel.file_pattern))
+    for path in filter(Path.is_file, candidates):
+        with explained(path, "read"):
+            content = path.read_bytes()
+        if hashlib.sha256(content).hexdigest() == wheel.sha256:
+            return content
+    why = "it has no such wheel"
+    if candidates:
+        why = f"no wheel of that release has the SHA-256 {wheel.sha256}; they are for other hosts, or were changed"
+    what = f"{folder} lacks {wheel} for Python {wheel_set.python} on {wheel_set.machine}"
+    raise Conflict(what, why, _download_elsewhere(wheel_set))
+
+
+def _download_elsewhere(wheel_set: WheelSet) -> str:
+    requirements = (wheel.requirement for wheel in wheel_set.wheels)
+    download = shlex.join(("pip", "download", *wheel_set.pip_options, "--dest=wheels", *requirements))
+    return f"add --wheels FOLDER, with the folder that this makes on a machine with a package index: {download}"
