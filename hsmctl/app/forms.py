@@ -73,7 +73,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     if any(
         value == "-" for field in form.fields if field.kind is FieldKind.FILE for value in filled.get(field.name, ())
     ):
-        raise UsageError("-", "the terminal UI cannot read standard input", "name a file")
+        raise UsageError("-", "the terminal UI has no standard input or output", "name a file")
     connection.passwords.forget_refused()
     command = _command(form.path)
     found = list[Plan]()

@@ -12,7 +12,7 @@ Describe the output once::
 A command declares its option with `type=OutputPath(REPORT)` (`cli.parameters`). The file and those beside it are then
 checked before the command begins, and the command's other parameters count as inputs. For names that only a command
 or a step of a plan knows, call `check_outputs` before any work. Write with `write_output` or `output_stream`, which
-check again.
+check again. The name `-` is standard output; the command's answer then goes to standard error.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple, TextIO
 
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.key_recognition import holds_key
@@ -33,11 +33,23 @@ from hsmctl.base.private_files import atomic_writer, private_folder
 from hsmctl.base.text_file import LARGEST_DOCUMENT
 from hsmctl.base.text_format import shell_word
 
+STANDARD_OUTPUT = Path("-")
 _STREAM = re.compile(r"/dev/(null|stdout|stderr|fd/[0-9]{1,6})")
 _OTHER_NAME = "choose another name for the output"
 _MOVE = "choose another name, or move it away"
-_RUNNING: ContextVar[tuple[tuple[Path, ...], Mapping[str, str]]] = ContextVar("running", default=((), os.environ))
-"""The inputs and the environment of the running command."""
+
+
+class _Running(NamedTuple):
+    """What the rule needs to know of the running command."""
+
+    inputs: tuple[Path, ...] = ()
+    environ: Mapping[str, str] = os.environ
+    stdout: TextIO | None = None
+    """Set if one of its outputs is `-`."""
+
+
+_NO_COMMAND = _Running()
+_RUNNING: ContextVar[_Running] = ContextVar("running", default=_NO_COMMAND)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +68,8 @@ class FileKind:
     """Whether the command's purpose is to read this file and write it again, so that it may be an input too."""
     makes_folder: bool = False
     """Whether a missing folder is created."""
+    is_secret: bool = False
+    """Whether it must not be shown on a terminal."""
     refusal: type[HsmctlError] = Conflict
     """The error if the file may not be replaced."""
     failure: type[HsmctlError] = Denied
@@ -63,16 +77,19 @@ class FileKind:
 
 
 NEW_FILE = FileKind()
-NEW_SECRET = FileKind(mode=0o600)
+NEW_SECRET = FileKind(mode=0o600, is_secret=True)
 PUBLIC_KEY = FileKind(earlier=rb"-----BEGIN PUBLIC KEY-----[^-]+-----END PUBLIC KEY-----\s*\Z")
 SIGNATURE = FileKind(earlier=rb"((.{32}){8,32}|\x30\x81?.\x02.{40,140})\Z")
 """A detached signature, RSA or ECDSA in DER."""
 
 
 @contextmanager
-def protecting(inputs: Iterable[Path], environ: Mapping[str, str]) -> Iterator[None]:
-    """Name the inputs of the command that runs in this context, and the environment that locates its configuration."""
-    token = _RUNNING.set((tuple(inputs), environ))
+def protecting(inputs: Iterable[Path], environ: Mapping[str, str], stdout: TextIO | None = None) -> Iterator[None]:
+    """Name the inputs of the command that runs in this context, and the environment that locates its configuration.
+
+    `stdout` gets the output `-`, which is refused without it.
+    """
+    token = _RUNNING.set(_Running(tuple(inputs), environ, stdout))
     try:
         yield
     finally:
@@ -84,11 +101,14 @@ def check_outputs(*outputs: tuple[Path, FileKind]) -> None:
 
     Raises:
         HsmctlError: the `refusal` or the `failure` of the kind.
-        UsageError: a folder or a device stands in place of an earlier output.
+        UsageError: a folder or a device stands in place of an earlier output, or the output cannot be `-`.
     """
-    read = _RUNNING.get()[0]
+    read = _RUNNING.get().inputs
     earlier = list[Path]()
     for main, kind in outputs:
+        if main == STANDARD_OUTPUT:
+            _standard_output(kind)
+            continue
         if _is_stream(main, kind):
             continue
         for path, its in {main: kind, **{Path(f"{main}{end}"): its for end, its in kind.beside.items()}}.items():
@@ -115,12 +135,19 @@ def write_output(path: Path, kind: FileKind, data: bytes) -> None:
 def output_stream(path: Path, kind: FileKind) -> Iterator[BinaryIO]:
     """A stream whose content appears at the path, complete, only if the context ends without an error.
 
+    Standard output and the other open streams get it at once.
+
     Raises:
         HsmctlError: as `check_outputs`.
         Unreachable: the disk is full, or failed.
     """
     check_outputs((path, kind))
     with _explained(path, kind):
+        if path == STANDARD_OUTPUT:
+            stdout = _standard_output(kind).buffer
+            yield stdout
+            stdout.flush()
+            return
         if _is_stream(path, kind):
             with _opened(path) as stream:
                 yield stream
@@ -130,6 +157,19 @@ def output_stream(path: Path, kind: FileKind) -> Iterator[BinaryIO]:
         with atomic_writer(path, kind.mode, replaces=kind.earlier is not None) as stream:
             yield stream
             check_outputs((path, kind))
+
+
+def _standard_output(kind: FileKind) -> TextIO:
+    """The standard output of the running command; raises UsageError if this kind of output cannot go there."""
+    stdout = _RUNNING.get().stdout
+    what = "cannot write to standard output"
+    if stdout is None:
+        raise UsageError(what, "this output must be a file", "name a file")
+    if kind.beside:
+        raise UsageError(what, f"{' and '.join(f'FILE{end}' for end in kind.beside)} go beside it", "name a file")
+    if kind.is_secret and stdout.isatty():
+        raise UsageError(what, "it is a terminal, and the output is secret", "name a file, or use a pipe")
+    return stdout
 
 
 def _is_stream(path: Path, kind: FileKind) -> bool:
@@ -145,7 +185,7 @@ def _opened(stream: Path) -> BinaryIO:
 
 def _objection(path: Path, kind: FileKind, inputs: Iterable[Path]) -> tuple[str, str] | None:
     """Why the file may not be written, and what to do; None if it may."""
-    if owned := own_file(path, _RUNNING.get()[1]):
+    if owned := own_file(path, _RUNNING.get().environ):
         return owned, _OTHER_NAME
     if kind.earlier is None:
         if os.path.lexists(path):
@@ -187,6 +227,8 @@ def _explained(path: Path, kind: FileKind) -> Iterator[None]:
     folder = shell_word(path.parent)
     try:
         yield
+    except BrokenPipeError:
+        raise
     except FileExistsError as error:
         raise kind.refusal(str(path), "the file exists", _MOVE) from error
     except (FileNotFoundError, NotADirectoryError, PermissionError) as error:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
+from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 import click
 
@@ -49,8 +50,14 @@ class OutputPath(click.Path):
     """A file that the command writes; it is checked before the command begins (see `base.output_files`)."""
 
     def __init__(self, kind: FileKind, *, dir_okay: bool = True) -> None:
-        super().__init__(path_type=Path, dir_okay=dir_okay, readable=False)
+        super().__init__(path_type=Path, dir_okay=dir_okay, readable=False, allow_dash=True)
         self.kind = kind
+
+    def convert(self, value: str | PathLike[str], param: click.Parameter | None, ctx: click.Context | None) -> Path:
+        """The path; `./-` stays a file, although pathlib would shorten it to `-`."""
+        if isinstance(value, str) and value != "-" and Path(value) == Path("-"):
+            value = Path(value).absolute()
+        return cast("Path", super().convert(value, param, ctx))
 
 
 CLUSTER_NAME = Completed("cluster")

@@ -21,6 +21,7 @@ from click.core import ParameterSource
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.alarm import stopped_after
 from hsmctl.base.command import Command, OptionValue
+from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.cli.command_files import checked_files
 from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
@@ -256,6 +257,7 @@ def verb(
             option_names = (name for parameter in context.command.params for name in parameter.opts)
             session.passphrase_option = next((name for name in option_names if name.endswith("passphrase-file")), "")
             is_quiet = repeats or ("-" in named.values() and os.isatty(0))  # the line would overwrite typed input
+            is_quiet = is_quiet or STANDARD_OUTPUT in named.values()
             progress: AbstractContextManager[None] = nullcontext()
             if not is_quiet:
                 progress = session.out.progress(context.command_path.partition(" ")[2])

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
 import pytest
 from support.access.approval_files import write_key
+from support.command_parameters import EVERY, OUTPUTS
 from support.command_run import hsmctl
 from support.world import World, seed_keys
 
-from hsmctl.app.root import NOUNS, root
 from hsmctl.base.errors import ExitCode
 from hsmctl.cli.parameters import OutputPath
-from hsmctl.cli.verb import Noun, Shared, Verb
+from hsmctl.cli.verb import Verb
 
 WRITES = re.compile(r"(^|-)out$|^--save-|\b(write|save)\b.* (file|folder)\b|file to write|output file", re.IGNORECASE)
 """Matches the name or the help text of a parameter for an output."""
@@ -31,18 +30,6 @@ NOT_ONE_FILE = {
     ("metrics unit", "--out"): "a folder",
     ("metrics unit", "--file"): "written later, by metrics write",
 }
-
-
-def parameters(command: click.Command | None, path: str) -> Iterator[tuple[str, Verb, click.Parameter]]:
-    if isinstance(command, Noun):
-        for below in command.verbs:
-            yield from parameters(below, f"{path} {below.name}")
-    elif isinstance(command, Verb):
-        yield from ((path, command, each) for each in command.params if not isinstance(each, Shared))
-
-
-EVERY = [each for noun in NOUNS for each in parameters(root.get_command(click.Context(root), noun), noun)]
-OUTPUTS = [each for each in EVERY if isinstance(each[2].type, OutputPath)]
 
 
 def test_every_parameter_for_an_output_is_declared_as_one() -> None:

@@ -25,6 +25,20 @@ SCRATCH = Path(_OURS) / "hsmctl"
 """The state folder of runs without one of their own."""
 
 
+class ScreenBytes(io.RawIOBase):
+    """The binary side of a Screen; bytes that are not UTF-8 become surrogates."""
+
+    def __init__(self, screen: Screen) -> None:
+        self._screen = screen
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: bytes) -> int:
+        self._screen.write(bytes(data).decode(errors="surrogateescape"))
+        return len(data)
+
+
 class Screen(io.StringIO):
     """A text stream that can be a terminal and has an encoding."""
 
@@ -32,6 +46,7 @@ class Screen(io.StringIO):
         super().__init__()
         self._terminal = terminal
         self._encoding = encoding
+        self.buffer = ScreenBytes(self)
 
     @property
     def encoding(self) -> str:  # type: ignore[override]

@@ -137,6 +137,9 @@ def up(
             "it must have 1 to 255 printable characters",
             Command("cluster up", "orders", cluster=None),
         )
+    if str(texts["csr_out"]) == "-":
+        fix = "name a file; " + Command("cluster init csr", cluster=name) + " prints the CSR later"
+        raise UsageError("--csr-out -", "the step that writes it may run in a resumed operation", fix)
     csr_out = ""
     if authority.get("ca") == "offline":
         csr_out = absolute(str(texts["csr_out"] or f"{name}.csr"))

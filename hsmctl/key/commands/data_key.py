@@ -12,7 +12,7 @@ import click
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.output_files import NEW_FILE, NEW_SECRET, check_outputs, write_output
+from hsmctl.base.output_files import NEW_FILE, NEW_SECRET, STANDARD_OUTPUT, check_outputs, write_output
 from hsmctl.base.pem import binary_of
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Completed
@@ -25,7 +25,7 @@ from hsmctl.key.commands.file_output import NEW_PATH, parse_hex
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.encryption import KeyEncryption
 
-_STANDARD_OUTPUT = "-"
+_DASH = "-"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,7 +103,7 @@ def generate_data_key(
     files = DataKeyFiles(key=key, bits=int(bits), encrypted=str(out), plaintext=plaintext)
     code = _deliver(session, GENERATED, files, data_key, encoding)
     options = {
-        "--plaintext": _STANDARD_OUTPUT,
+        "--plaintext": _DASH,
         "--aad": aad or "",
         "--on": choice.name or "",
         "--crypto-user": choice.user,
@@ -135,8 +135,10 @@ def _check_destination(session: Session, plaintext: str | None, encoding: str, *
     """Refuse a place that cannot take the plain key, before the token is used."""
     if plaintext is None:
         return
-    if plaintext != _STANDARD_OUTPUT:
+    if plaintext != _DASH:
         check_outputs((Path(plaintext), NEW_SECRET), *((path, NEW_FILE) for path in others))
+    elif STANDARD_OUTPUT in others:
+        raise UsageError("--plaintext -", "standard output already holds the encrypted key", "--out FILE")
     elif encoding == "raw":
         raise UsageError("--encoding raw", "binary output needs a file", "--plaintext FILE, or --encoding hex")
     elif session.out.format not in (Format.TABLE, Format.WIDE):
@@ -145,7 +147,7 @@ def _check_destination(session: Session, plaintext: str | None, encoding: str, *
 
 def _deliver(session: Session, view: View[DataKeyFiles], files: DataKeyFiles, data_key: bytes, encoding: str) -> int:
     """Write the plain key where it was asked for, and nowhere else."""
-    if files.plaintext == _STANDARD_OUTPUT:
+    if files.plaintext == _DASH:
         session.out.write(_as_text(data_key, encoding))
         return ExitCode.OK
     if files.plaintext is not None:

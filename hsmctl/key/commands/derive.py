@@ -17,7 +17,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.creation_outcome import creates_key
 from hsmctl.key.commands.file_input import read_all
-from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_pieces
+from hsmctl.key.commands.file_output import SECRET_PATH, parse_hex, write_pieces
 from hsmctl.key.commands.generate import coverage_lines, creation_exit_code, parse_id, parse_purpose
 from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
@@ -93,7 +93,7 @@ class _NewKeyOptions:
 )
 @click.option(
     "--out",
-    type=NEW_PATH,
+    type=SECRET_PATH,
     help="Write the secret to this file, unencrypted, mode 0600.",
 )
 @click.option("--label", help="Store the HKDF secret as a key with this label instead of writing it out.")

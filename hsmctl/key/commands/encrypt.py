@@ -13,7 +13,7 @@ from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.key.commands.file_input import read_parts, time_for
-from hsmctl.key.commands.file_output import NEW_PATH, data_view, parse_hex, write_pieces
+from hsmctl.key.commands.file_output import NEW_PATH, SECRET_PATH, data_view, parse_hex, write_pieces
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.encryption import KeyEncryption
 from hsmctl.key.rules.algorithm_options import LONGEST_IV, CipherOptions
@@ -90,12 +90,6 @@ _OPTIONS = (
         help="Length of the IV (nonce) of AES-GCM in the file. Default: 12.",
     ),
     aad_option,
-    click.option(
-        "--out",
-        type=NEW_PATH,
-        required=True,
-        help="Output file; must not exist yet.",
-    ),
     click.option("--algorithm", type=click.Choice(ENCRYPTION), required=True, help="Encryption algorithm."),
 )
 
@@ -108,6 +102,7 @@ _OPTIONS = (
 )
 @click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
+@click.option("--out", type=NEW_PATH, required=True, help="New output file, or - for standard output.")
 @_cipher_options
 @with_token_options
 def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out: Path, options: CipherOptions) -> int:
@@ -135,6 +130,7 @@ def encrypt_file(session: Session, choice: TokenChoice, key: str, file: str, out
 @verb("decrypt", "hsmctl key decrypt backup-key dump.sql.enc --algorithm aes-ctr --out dump.sql", rare=True)
 @click.argument("key", type=Completed("key"))
 @click.argument("file", type=_FILE, default="-")
+@click.option("--out", type=SECRET_PATH, required=True, help="New output file, or - for standard output.")
 @click.option(
     "--iv", "--nonce", cls=Rare, metavar="HEX", help="IV (nonce) of AES, if the encrypted file does not begin with it."
 )

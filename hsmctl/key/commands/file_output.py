@@ -20,6 +20,7 @@ _BINARY = "der"
 
 NEW_PATH = OutputPath(NEW_FILE, dir_okay=False)
 """The type of an option for an output file."""
+SECRET_PATH = OutputPath(NEW_SECRET, dir_okay=False)
 
 out_option = click.option(
     "--out",

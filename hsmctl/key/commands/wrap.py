@@ -19,7 +19,7 @@ from hsmctl.key.commands.access_options import check_access
 from hsmctl.key.commands.creation_outcome import creates_key
 from hsmctl.key.commands.encrypt import aad_option, mgf_option, oaep_label_option
 from hsmctl.key.commands.file_input import read_all
-from hsmctl.key.commands.file_output import NEW_PATH, parse_hex, write_file, written_view
+from hsmctl.key.commands.file_output import SECRET_PATH, parse_hex, write_file, written_view
 from hsmctl.key.commands.import_export import check_change_allowed, imported_view, show_imported, with_import_options
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.io.key_files import KeyFormats
@@ -91,7 +91,7 @@ def _wrap_options(function: Callable[..., int]) -> Callable[..., int]:
     help="Instead of --by: file with a partner's RSA public key or certificate.",
 )
 @_wrap_options
-@click.option("--out", type=NEW_PATH, required=True, help="Output file; must not exist yet.")
+@click.option("--out", type=SECRET_PATH, required=True, help="New output file, or - for standard output.")
 @break_glass_option
 @with_token_options
 def wrap_key(

@@ -11,7 +11,7 @@ import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.output_files import PUBLIC_KEY, SIGNATURE, FileKind, check_outputs, write_output
+from hsmctl.base.output_files import PUBLIC_KEY, SIGNATURE, STANDARD_OUTPUT, FileKind, check_outputs, write_output
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_file import decoded, read_bytes
 from hsmctl.cli.output import USUAL
@@ -102,7 +102,7 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
 
     The signature goes to FILE.sig, the key that verifies it to FILE.pem. Exit code as posture check.
     """
-    if file.suffix.lower() not in _FORMATS:
+    if file != STANDARD_OUTPUT and file.suffix.lower() not in _FORMATS:
         raise UsageError(str(file), "a report is a .html or .pdf file", "--out report.html")
     kind = _REPORT if key is None else _SIGNED
     check_outputs((file, kind))

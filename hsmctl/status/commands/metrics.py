@@ -21,6 +21,7 @@ import click
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
+from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.base.settings import Settings
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import OutputPath, Rare, timeout_option
@@ -216,7 +217,7 @@ def write_metrics(
         raise UsageError("metrics write", "it needs a FILE, --cloudwatch or both", "add hsmctl.prom")
     if require_keys and not sync_every:
         raise UsageError("--require-keys", "no keys are checked without --sync-every", "add --sync-every 5m")
-    if out and out.suffix != _SUFFIX:
+    if out and out != STANDARD_OUTPUT and out.suffix != _SUFFIX:
         raise UsageError(str(out), f"the textfile collector only reads files that end in {_SUFFIX}", f"{out}{_SUFFIX}")
     seconds_left = max(1.0, deadline - session.age())
     not_checked: list[str] = []

@@ -16,7 +16,7 @@ from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
 from hsmctl.base.json_encoding import indented
-from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, write_output
 from hsmctl.base.settings.loader import chosen, load
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session
@@ -287,7 +287,7 @@ def show_file(session: Session, text: str, out: Path | None, code: int = ExitCod
         return session.show_local(FILE, MonitoringFile(text, None), code=code)
     # A link is followed, so that its target is replaced; /dev/stdout and its like must stay as they are.
     path = out
-    if out.parent not in (Path("/dev"), Path("/dev/fd")):
+    if out != STANDARD_OUTPUT and out.parent not in (Path("/dev"), Path("/dev/fd")):
         path = out.resolve()
     write_output(path, _FILE, text.encode())
     return session.show_local(FILE, MonitoringFile(text, str(out)), code=code)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.status.probes import WAITING, Probes
 from hsmctl.status.rules.metrics import MetricFamily, apart_from
@@ -57,7 +57,7 @@ def write_file(path: Path, families: Sequence[MetricFamily]) -> int:
     Raises:
         UsageError: the file cannot be written.
     """
-    if other_regions := list(_regions_beside(path)):
+    if path != STANDARD_OUTPUT and (other_regions := list(_regions_beside(path))):
         families = apart_from(families, path.name, other_regions)
     write_output(path, METRICS_FILE, _exposition(families))
     return sum(len(family.samples) for family in families)

@@ -81,7 +81,7 @@ def evidence_sync(
     else:
         ids = {reading.replica.cluster_id for reading in result.report.readings} | {cluster}
         clusters = [candidate for candidate in all_clusters if candidate.cluster_id in ids]
-    written = write(file.absolute(), report, _facts(session, clusters), names=with_names)
+    written = write(file, report, _facts(session, clusters), names=with_names)
     answer = SyncEvidence(
         file=str(file), sha256=written.sha256, verdict=report.verdict, keys=written.keys, names=with_names
     )
