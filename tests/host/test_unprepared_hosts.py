@@ -117,6 +117,20 @@ def test_limits_of_sshd_disturb_nothing(tmp_path, setting):
         check_everything_works(host)
 
 
+def test_sshd_is_asked_for_a_terminal_only_if_the_host_cannot_make_one(server):
+    log = server.folder / "terminals"
+    note = f"[ -t 0 ] && echo terminal >>{log}\n"
+    force(server, f'{note}sh -c "$SSH_ORIGINAL_COMMAND"')
+    with connected(server) as host:
+        check_everything_works(host)
+    assert not log.exists()
+
+    force(server, f'{note}[ -t 0 ] || PATH=/nowhere exec /bin/sh\nsh -c "$SSH_ORIGINAL_COMMAND"')
+    with connected(server) as host:
+        assert converse(host.open_terminal(ASKS, soon())) == [b"asks!", b"7"]
+    assert log.exists()
+
+
 def test_a_host_without_any_terminal_says_so(server):
     force(server, "PATH=/nowhere exec /bin/sh", "restrict,")
     with connected(server) as host, pytest.raises(UsageError, match=r"no terminal on app1.*neither python3 nor script"):

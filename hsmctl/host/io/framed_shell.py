@@ -165,6 +165,11 @@ class FramedShells:
             self._idle.append(self._shell(deadline))
         return program in self._programs
 
+    def makes_terminals(self, deadline: float) -> bool:
+        """Whether `open_terminal` works on the host."""
+        has_program = self.has("python3", deadline) or self.has("script", deadline)
+        return has_program and "terminal" not in self._programs
+
     def run(self, command: Sequence[str], stdin: bytes, deadline: float) -> CommandResult:
         """Run a command. printf is built into the shell, so the input is in no command line."""
         text = _in_short_lines(_for_printf(stdin))
@@ -232,11 +237,6 @@ class FramedShells:
         why = why or shell.complaint() or "it ended or printed too much without a result"
         fix = f"the command may have run; check the load of {self._host} and the connection to it"
         raise Unreachable(f"no answer from {program} on {self._host}", why, fix)
-
-    def close_idle(self) -> None:
-        """End the shells that run nothing."""
-        while (shell := self._take_idle()) is not None:
-            shell.close()
 
     def close(self) -> None:
         """End all shells and their programs."""

@@ -42,7 +42,6 @@ class SshHost:
         self._connections = [connection]
         self._connect = connect
         self._closed = threading.Event()
-        self._gives_terminals = True
         no_shell_fix = f"use a user and key that may run commands; this must print ok: echo echo ok | {ssh_command} sh"
         terminal_fix = "use a user and key whose commands run without a terminal"
         self._shells = FramedShells(name, partial(self._start, "sh"), no_shell_fix, terminal_fix, runs_in_terminal=True)
@@ -67,21 +66,19 @@ class SshHost:
         return SshStream(channel)
 
     def open_terminal(self, command: Sequence[str], deadline: float) -> FramedTerminal:
-        """Start a program in a terminal of sshd, or else in one that a program of the host makes.
+        """Start a program in a terminal that a program of the host makes, or else in one of sshd.
 
-        Its command line must be constant.
+        An sshd that fails to make a terminal ends the whole connection, with all that runs on it. The command line
+        must be constant.
 
         Raises:
             Unreachable: the host gives no shell.
             UsageError: it gives no terminal, and has no program that makes one.
         """
-        if self._gives_terminals:
-            start = partial(self._start, deadline=deadline, in_terminal=True)
-            try:
+        if not self._shells.makes_terminals(deadline):
+            with suppress(_TerminalRefusedError):
+                start = partial(self._start, deadline=deadline, in_terminal=True)
                 return self._shells.open_in_terminal(start, command, deadline)
-            except _TerminalRefusedError:
-                self._gives_terminals = False
-                self._shells.close_idle()  # an sshd that fails to make a terminal ends the connection
         return self._shells.open_terminal(command, deadline)
 
     def open_process(self, command: Sequence[str], deadline: float) -> FramedSession:
