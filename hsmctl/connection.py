@@ -29,7 +29,7 @@ from hsmctl.base.settings.clusters import (
     for_cluster,
     is_template,
 )
-from hsmctl.base.settings.hints import SET_TOKEN_CLUSTER, toml_hint
+from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, ClusterSection, set_token_cluster
 from hsmctl.base.settings.loader import config_path, load_lab_context
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.stopped_lab import check_lab_runs
@@ -167,8 +167,8 @@ class Connection:
         try:
             return self.account.anywhere(cluster_id).name
         except Conflict as error:
-            says = f"name its settings without {PLACEHOLDER}"
-            fix = toml_hint(says, "password", "customer_ca", table="cluster", cluster=cluster_id)
+            command = ClusterSection(cluster_id).command({"password": PASSWORD_SOURCE, "customer_ca": FILE})
+            fix = f"name its settings without {PLACEHOLDER}: " + command
             why = f"the context's settings depend on its Name tag, but {error.why}"
             raise Conflict(error.what, why, fix) from error
 
@@ -692,7 +692,7 @@ class Connection:
         """What is typed for one cluster is never used for another."""
         if is_template(source):
             why = f"its source has {PLACEHOLDER}, and it is not known which cluster is meant"
-            raise UsageError(prompt, why, SET_TOKEN_CLUSTER)
+            raise UsageError(prompt, why, set_token_cluster())
         if source.kind is SourceKind.FD:  # it can be read only once, for checks and changes alike
             return self.passwords.of(source, prompt, self.ask)
         if source.kind is not SourceKind.PROMPT or not cluster:

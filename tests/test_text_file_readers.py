@@ -11,7 +11,7 @@ from support.command_run import hsmctl
 from support.world import World, customer_ca
 
 from hsmctl.access.io.client_certificate import ClientCertificates
-from hsmctl.base.settings.default import set_default_context
+from hsmctl.base.settings.editor import editing
 from hsmctl.base.settings.loader import read
 from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.cluster.io.cluster_ca import CustomerCas
@@ -55,7 +55,8 @@ def default_context(path: Path) -> Callable[[], object]:
     path.write_text('# Überlast\n[context.prod]\nregion = "eu-central-1"\n')
 
     def chosen() -> object:
-        set_default_context(path, "prod")
+        with editing(path) as file:
+            file.set_default("prod")
         return read(path)
 
     return chosen

@@ -20,7 +20,7 @@ from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
-from hsmctl.cluster.cluster_table import own_table
+from hsmctl.cluster.cluster_section import own_section
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.admission import InboundRule, depends_on, is_admitted, is_for
 from hsmctl.connection import Service
@@ -153,8 +153,8 @@ class ClientAdmissions(Service):
         for finding in obstacles[:_MOST_OBSTACLES]:
             yield f"{host} will not connect: {_sentence(finding)}; fix: " + finding.fix
         if host not in self.connection.host_names(cluster, [host]):
-            table = own_table(self.context, cluster, self.account.described)
-            yield f"other commands use {host} for this cluster only if you list it under clients in {table}"
+            add = own_section(self.context, cluster, self.account.described).command({"clients": host}, add=True)
+            yield f"other commands use {host} for this cluster only after: " + add
 
     def _obstacles(self, cluster: Cluster, host: str) -> list[NetFinding]:
         """What `net explain` finds in the way, one finding for each fix; nothing if the network cannot be read."""

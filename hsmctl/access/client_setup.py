@@ -29,7 +29,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
-from hsmctl.cluster.cluster_table import own_table
+from hsmctl.cluster.cluster_section import own_section
 from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
 from hsmctl.cluster.rules.client_addresses import refusal
 from hsmctl.cluster.rules.client_ownership import Ownership, ownership
@@ -606,14 +606,14 @@ class ClientSetups(Service):
         """Its fix changes nothing on the host, whose applications need the other cluster."""
         served_ids = [other.cluster_id for other in served]
         check = Command("client check", host, cluster=served_ids[0])
-        table = own_table(self.context, served[0], self.account.described)
+        add = own_section(self.context, served[0], self.account.described).command({"clients": host}, add=True)
         return ClientFinding(
             host=host,
             component="host",
             what=OTHER_CLUSTER,
             level=FindingLevel.BAD,
             says=f"serves {some(served_ids)}, not {cluster.cluster_id}",
-            fix=f"list it under clients in {table}, and check it with: " + check,
+            fix="give it to that cluster: " + add + ", and check it with: " + check,
         )
 
     def _connection_finding(

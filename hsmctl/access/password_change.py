@@ -29,6 +29,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret, Source
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -36,7 +37,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
-from hsmctl.cluster.cluster_table import own_table
+from hsmctl.cluster.cluster_section import own_section
 from hsmctl.cluster.replaced_passwords import OldPassword, ReplacedPasswords, source_text
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess, Approval
@@ -200,8 +201,9 @@ class PasswordChanges(Service):
         steps.append(access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs))
         if rotation.has_stale(storage):
             warnings.append(f"{pending.says} holds a password from before this change, which is not used")
-        table = own_table(self.context, cluster, self.account.described)
-        fix = f"add --sink WHERE with an empty place, then name that place in {table}; see hsmctl help unattended"
+        key = password_key(self.connection.context_of(cluster).user, user.name)
+        name_place = own_section(self.context, cluster, self.account.described).command({key: PASSWORD_SOURCE})
+        fix = "add --sink WHERE with an empty place, then name that place: " + name_place
         sole_use = replace(sharing.sole_use(cluster, user.name, place), fix=fix)
         return PasswordPlan(steps=tuple(steps), preconditions=(sole_use,), warnings=tuple(warnings))
 

@@ -10,10 +10,11 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import for_cluster
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
 from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.cluster.cluster_table import own_table
+from hsmctl.cluster.cluster_section import own_section
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 
@@ -37,8 +38,9 @@ class PasswordSharing(Service):
         fix = ""
         if readers:
             why = some([reader.cluster_id for reader in readers])
-            table = own_table(self.context, readers[0], self.account.described)
-            fix = f"copy the password to a place of its own, and name that in {table}; see hsmctl help unattended"
+            key = password_key(self.connection.context_of(readers[0]).user, user)
+            section = own_section(self.context, readers[0], self.account.described)
+            fix = "copy the password to a place of its own, and name that: " + section.command({key: PASSWORD_SOURCE})
         return Precondition(
             what=f"no other cluster reads the password of {user} from {where}",
             problem=f"another cluster reads the password of {user} from {where}",

@@ -22,7 +22,7 @@ from hsmctl.base.fanout import each
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Prompt, PromptKind
-from hsmctl.base.settings.hints import ADD_CLIENT, toml_hint
+from hsmctl.base.settings.hints import ADD_CLIENT, PASSWORD_SOURCE, set_token
 from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import counted, lasting
 from hsmctl.cluster.io.audit_log import AwsAuditLog
@@ -331,7 +331,7 @@ class Assumptions:
             return _not_tested("the cluster has no HSM")
         replica = replicas[0]
         if not is_stored(connection.login_entry(replica).password):
-            fix = toml_hint("add it to the token's entry", "password", table="tokens")
+            fix = "say where it is stored: " + set_token(replica.name, password=PASSWORD_SOURCE)
             if replica.is_implied:
                 fix = stored_login_hint(has_user=True)
             return _not_tested("the token's password is not stored", fix)

@@ -68,7 +68,7 @@ _SECTIONS: Mapping[str, Mapping[str, str]] = {
     "This machine": {
         "ui": "Open the terminal UI.",
         "lab": "Run an emulated CloudHSM on this machine.",
-        "config": "Show, check and create the configuration file.",
+        "config": "Set up, change, show and check the configuration.",
         "doctor": "Check the installation, and what hsmctl assumes about AWS.",
         "help": "Show the manual, the help of a command or a JSON schema.",
         "completion": "Print a shell completion script.",

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import STATE_URL, config_set
 from hsmctl.base.text_format import counted, instant
 from hsmctl.connection import Service
 from hsmctl.state.io.journal_file import DAMAGE_ACCEPTED
@@ -128,7 +128,7 @@ class Team(Service):
     @property
     def _shared(self) -> SharedState:
         if isinstance(self.connection.state, LocalState):
-            hint = toml_hint("set an S3 bucket in the context (see hsmctl help team)", "state")
+            hint = "name an S3 bucket (see hsmctl help team): " + config_set({"state": STATE_URL})
             raise Conflict(
                 "no shared state is configured", "locks, holds and the journal exist only on this machine", hint
             )

@@ -336,7 +336,7 @@ class Aws:
             raise UsageError(
                 f"{service} at {endpoint_url}",
                 "the endpoint is localhost, not AWS",
-                "use --lab, or unset AWS_ENDPOINT_URL or the profile's endpoint_url; to rehearse, add emulator = true",
+                "use --lab, or unset AWS_ENDPOINT_URL or the profile's endpoint_url; to rehearse, set emulator",
             )
 
     @cached_property

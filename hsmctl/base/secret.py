@@ -6,7 +6,6 @@ A `Secret` is never printed, logged or pickled, and is compared in constant time
 
 from __future__ import annotations
 
-import json
 import os
 import stat
 from collections.abc import Callable, Collection
@@ -25,11 +24,11 @@ from hsmctl.base.text_format import shell_word
 _SHOWN = "•••"
 _ENCRYPTED = frozenset({"SecretService", "libsecret", "kwallet", "macOS", "Windows"})
 """The modules of `keyring.backends` that encrypt passwords."""
-_FORMS = (
-    '{ prompt = true }, { file = "…" }, { fd = 3 }, { keyring = ["service", "user"] }, { command = ["…"] }, '
-    '{ secretsmanager = "…" }, { ssm = "…" }'
-)
-EXACT_COMMAND = 'if it is correct as it is, read it with { command = ["…"], exact = true }'
+SOURCE_FORMS = "secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER, 'command:PROGRAM ARGS', fd:N or prompt"
+"""The sources as they are typed."""
+EXACT_PREFIX = "exact-command:"
+_SET_SOURCE = "give hsmctl config set the source"
+EXACT_COMMAND = f"if it is correct as it is, {_SET_SOURCE} '{EXACT_PREFIX}PROGRAM ARGS'"
 
 
 @final
@@ -296,7 +295,7 @@ def parse_source(raw: object, what: str, folder: Path) -> Source:
         case {"ssm": str(name), **rest} if name and not rest:
             return Source(SourceKind.PARAMETER, (name,))
     # The error does not repeat the value, because it can be the secret itself.
-    raise UsageError(what, "not a valid secret source", f"write one of {_FORMS}")
+    raise UsageError(what, "not a valid secret source", f"sources are {SOURCE_FORMS}")
 
 
 def _from_file(path: Path, name: str) -> Secret:
@@ -341,8 +340,8 @@ def _check_private(path: Path, descriptor: int) -> None:
 
 
 def _read_with_cat(path: Path) -> str:
-    command = json.dumps(["cat", str(path)], ensure_ascii=False)
-    return f"read it with {{ command = {command} }} in the context, or <(cat {shell_word(path)}) in an option"
+    cat = f"cat {shell_word(path)}"
+    return f"{_SET_SOURCE} {shell_word(f'command:{cat}')}, or write <({cat}) in an option"
 
 
 def _from_descriptor(number: int) -> Secret:
@@ -411,13 +410,13 @@ def _from_command(source: Source, seconds: float) -> Secret:
     # `cat FILE` is the documented way to use a file's characters as they are.
     if words[0] == "cat" and not looks_like_json(line):
         return _secret(line, what)
-    return _checked(line, what, "if it is correct as it is, add exact = true beside command")
+    return _checked(line, what, EXACT_COMMAND)
 
 
 def _from_text(raw: bytes, what: str) -> Secret:
     """The secret in a text file: one line, without a byte-order mark and line ends."""
-    command = json.dumps(["cat", what], ensure_ascii=False)
-    exact = f"if the secret is correct as it is: {{ command = {command}, exact = true }}"
+    source = f"{EXACT_PREFIX}cat {shell_word(what)}"
+    exact = f"if it is correct as it is, {_SET_SOURCE} {shell_word(source)}"
     return _checked(decoded(raw, what).rstrip("\n"), what, exact)
 
 

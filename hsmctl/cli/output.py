@@ -24,7 +24,6 @@ from hsmctl.base.command import ShellContext
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import encoded, indented
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings.hints import hint_lines
 from hsmctl.base.text_format import clipped, printable
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.suggestions import with_runnable_commands
@@ -70,8 +69,6 @@ class Output:
     service: str = "HSMCTL"
     """The service name in a Nagios line."""
     colour: bool = True
-    context: str = ""
-    """The name of the chosen context, for hints."""
     shell_context: Callable[[], ShellContext] = ShellContext
     """What suggested commands need to run in the context of this run."""
     cluster: str | None = None
@@ -233,9 +230,7 @@ class Output:
             self._say_hint(hint)
 
     def _say_hint(self, hint: str) -> None:
-        first, *toml = hint_lines(self.runnable(hint), self.context)
-        for line in (f"hint: {first}", *toml):
-            self.say(line)
+        self.say(f"hint: {self.runnable(hint)}")
 
     @property
     def interactive(self) -> bool:

@@ -13,7 +13,7 @@ from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, config_set, set_token
 from hsmctl.base.settings.loader import LAB, chosen, folders, load
 from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _NAME_LOOKUP_SECONDS = 30.0
 """Default time limit, in seconds, for finding a cluster by its name."""
-_PASSWORD_SOURCE_HINT = toml_hint("configure its source next to the user name", 'password = { file = "…" }')
 ALL = "all"
 """Means every region."""
 Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
@@ -93,9 +92,7 @@ class Session:
             UsageError: the configuration or the options are invalid.
             Conflict: the lab was chosen and does not exist.
         """
-        connection = self.connected(load(self.flags, self.environ))
-        self.out.context = connection.context.name
-        return connection
+        return self.connected(load(self.flags, self.environ))
 
     def elsewhere(self, context: str) -> Connection:
         """The connection for another context, for commands that read several contexts.
@@ -352,7 +349,7 @@ class Session:
             raise Conflict(
                 f"no token {plain_names[0]}",
                 f"context {connection.context.name or 'without a name'} has no tokens",
-                toml_hint("add a token for each cluster, such as its PKCS#11 library", table="tokens"),
+                "add it, with its PKCS#11 library: " + set_token(plain_names[0], module=FILE),
             )
         # The id of a cluster stands for all its HSMs.
         named_cluster_ids = {replica.cluster_id for replica in replicas} & set(plain_names)
@@ -401,26 +398,27 @@ class Session:
         """How to give this secret without a terminal."""
         if prompt.kind is PromptKind.PASSPHRASE and self.passphrase_option:
             return f"{self.passphrase_option} FILE"
-        context_users = self._context_users()
-        if prompt.kind is PromptKind.PASSWORD and prompt.owner in context_users:
-            return _PASSWORD_SOURCE_HINT
+        if prompt.kind is PromptKind.PASSWORD and (key := self._password_keys().get(prompt.owner)):
+            return "say where it is stored: " + config_set({key: PASSWORD_SOURCE})
         if prompt.kind is PromptKind.PASSPHRASE or not prompt.owner.replace("_", "").isalnum():
             return AT_TERMINAL
-        return toml_hint(
-            f"{AT_TERMINAL}, or configure its source", f'passwords.{prompt.owner} = {{ secretsmanager = "NAME" }}'
+        return f"{AT_TERMINAL}, or say where it is stored: " + config_set(
+            {f"passwords.{prompt.owner}": PASSWORD_SOURCE}
         )
 
-    def _context_users(self) -> set[str | None]:
-        """The users that the context and its tokens log in as; none while there is no connection."""
+    def _password_keys(self) -> dict[str, str]:
+        """The setting for the password of each user that the context and its tokens log in as."""
         if "connection" not in vars(self):
-            return set()
+            return {}
         connection = self.connection
-        users: set[str | None] = set()
+        keys = {}
         if not is_stored(connection.context.password):  # otherwise a change asks, which reads `passwords`
-            users.add(connection.context.user)
+            keys[connection.context.user] = "password"
         if connection.context.tokens:
-            users.update(map(connection.login_name, connection.token_replicas()))
-        return users
+            for replica in connection.token_replicas():
+                if not is_stored(connection.login_entry(replica).password):
+                    keys[connection.login_name(replica)] = f"tokens.{replica.name}.password"
+        return keys
 
 
 def shell_context_of(context: Context, flags: Flags) -> ShellContext:

@@ -12,7 +12,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationState
-from hsmctl.cluster.cluster_table import own_table
+from hsmctl.cluster.cluster_section import own_section
 from hsmctl.cluster.rules.stored_password import LastChange, StoredPassword
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import ADMIN_NAME
@@ -61,20 +61,20 @@ class ReplacedPasswords(Service):
         stored = StoredPassword(user=user, place=_place(source_text(source)))
         with suppress(HsmctlError):
             if change := self._last_change(cluster_id, user):
-                table, setting = self._setting(cluster_id, user, source)
-                return replace(stored, change=change, table=table, setting=setting)
+                setting, like = self._setting(cluster_id, user, source)
+                return replace(stored, change=change, setting=setting, like=like)
         return stored
 
     def _setting(self, cluster_id: str, user: str, source: Source | None) -> tuple[str, str]:
-        """The table and the key that replace this source for one cluster."""
+        """The dotted key that replaces this source for one cluster, and the section that a new one must copy."""
         context = self.connection.context_of(cluster_id)
         for token in context.tokens:
             if not context.user and (token.cluster, token.user.lower(), token.password) == (cluster_id, user, source):
-                return f"the table of token {token.name}", "password"
-        table = own_table(self.context, self.account.cluster(cluster_id), self.account.described)
+                return f"tokens.{token.name}.password", ""
+        section = own_section(self.context, self.account.cluster(cluster_id), self.account.described)
         if user == context.user.lower() and source == context.password:
-            return table, "password"
-        return table, f"passwords.{user}"
+            return f"cluster.{section.name}.password", section.like
+        return f"cluster.{section.name}.passwords.{user}", section.like
 
     def _last_change(self, cluster_id: str, user: str) -> LastChange | None:
         for operation in reversed(self.connection.operations.all()):

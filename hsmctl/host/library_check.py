@@ -17,7 +17,7 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, Usage
 from hsmctl.base.fanout import within
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import NAME, NUMBER, PASSWORD_SOURCE, USER, set_token
 from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
@@ -248,17 +248,16 @@ def _usable_configuration(replica: Replica, installation: _Installation) -> Clie
         raise NoLibrary(host, f"its configuration on {host} cannot be read ({installation.why_unread})", _NO_FILE)
     if len(installation.configuration.clusters) > 1:
         why = f"the library on {host} has several clusters, and PKCS#11 does not tell which slot is this one's"
-        settings = [
-            "name",
-            f'module = "{module.path}"',
-            "slot",
-            f'cluster = "{replica.cluster_id}"',
-            "user",
-            "password",
-        ]
+        settings = {
+            "module": module.path,
+            "slot": NUMBER,
+            "cluster": replica.cluster_id,
+            "user": USER,
+            "password": PASSWORD_SOURCE,
+        }
         if host != LOCAL:
-            settings.append(f'host = "{host}"')
-        raise NoLibrary(host, why, toml_hint("add a token with its slot", *settings, table="tokens"))
+            settings["host"] = host
+        raise NoLibrary(host, why, "add a token with its slot: " + set_token(NAME, **settings))
     return installation.configuration
 
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command, joined
 from hsmctl.base.settings import Context
-from hsmctl.cluster.cluster_table import cluster_table
+from hsmctl.cluster.cluster_section import new_section
 
 
 def further_users(context: Context) -> list[str]:
@@ -31,6 +30,8 @@ def absent_users_warning(context: Context, cluster: Cluster, absent: Sequence[st
     ]
     return (
         f"crypto_users names {', '.join(absent)}, which cluster up does not create, so later sync "
-        f"checks of this cluster will be incomplete. Set crypto_users = {json.dumps(remaining)} under "
-        f"{cluster_table(context, cluster)}, or run afterwards: " + joined("; ", commands)
+        f"checks of this cluster will be incomplete. Run "
+        + new_section(context, cluster).command({"crypto_users": ",".join(remaining)})
+        + ", or run afterwards: "
+        + joined("; ", commands)
     )

@@ -18,11 +18,12 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings.hints import ADD_CRYPTO_USER, toml_hint
+from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, config_set
+from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step
-from hsmctl.cluster.cluster_table import cluster_table
+from hsmctl.cluster.cluster_section import new_section
 from hsmctl.cluster.clusters import AFTER_RESTORE, Clusters
 from hsmctl.cluster.hsms import DOCUMENTED_MOST, Hsms
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
@@ -290,10 +291,11 @@ class ClusterUp(Service):
         if not request.new.backup:
             return Proofs()
         context = self.connection.context_of(cluster)
-        table = cluster_table(context, cluster)
-        checks = [*self._stored_password_checks(context.user, context.password, f"set password under {table}")]
+        section = new_section(self.context, cluster)
+        alternative = "name its place: " + section.command({"password": PASSWORD_SOURCE})
+        checks = [*self._stored_password_checks(context.user, context.password, alternative)]
         for user in further_users(context):
-            alternative = f"set passwords.{user}, or crypto_users without it, under {table}"
+            alternative = "name its place: " + section.command({f"passwords.{user}": PASSWORD_SOURCE})
             checks += self._stored_password_checks(user, context.passwords.get(user), alternative)
         return Proofs(tuple(checks))
 
@@ -306,7 +308,7 @@ class ClusterUp(Service):
                 problem=f"no password of {user} is stored",
                 holds=passwords.storage(place, user).read() is not None,
                 why=passwords.says(place, user),
-                fix=f"store the password that it had when the backup was made there, or {alternative}",
+                fix="store the password that it had when the backup was made there, or " + alternative,
             )
 
     def _quota_proofs(self, added_hsms: int, total: int) -> Proofs:
@@ -419,10 +421,7 @@ class ClusterUp(Service):
         context = self.connection.context_of(cluster)
         if not context.user or context.password is None:
             why = f"context {context.name} has no crypto user with a password"
-            hint = ADD_CRYPTO_USER
-            if context.user:
-                hint = toml_hint(f"say where the password of {context.user} is to be stored", "password")
-            raise UsageError("no crypto user", why, hint)
+            raise UsageError("no crypto user", why, stored_login_hint(has_user=bool(context.user)))
         crypto_user = check_name(context.user)
         second_admin = check_name(request.second_admin)
         planned_user = partial(PlannedUser, host=host, cluster=cluster.cluster_id or request.name)
@@ -441,9 +440,7 @@ class ClusterUp(Service):
             lab_file = Source(SourceKind.FILE, (str(self.connection.settings.lab_home / "secrets" / FIRST_ADMIN),))
             sink = passwords.place_of(lab_file, FIRST_ADMIN)
         if not sink and needs_activation(cluster):
-            fix = (
-                '--sink secretsmanager:hsm/admin, or passwords.admin = { secretsmanager = "hsm/admin" } in the context'
-            )
+            fix = "--sink secretsmanager:hsm/admin, or " + config_set({f"passwords.{FIRST_ADMIN}": PASSWORD_SOURCE})
             raise UsageError("nowhere to save the admin's password", "hsmctl saves the password before it sets it", fix)
         return sink
 
@@ -489,8 +486,8 @@ class ClusterUp(Service):
                 problem="the context's customer_ca is a different CA",
                 holds=False,
                 why=str(self.connection.context_of(cluster).customer_ca),
-                fix=f"under {cluster_table(self.context, cluster)}, set customer_ca to a file that does not exist yet: "
-                "the CA's certificate is written there",
+                fix="name a file that does not exist yet, to which the CA's certificate is written: "
+                + new_section(self.context, cluster).command({"customer_ca": FILE}),
             )
         if needs_signature(cluster) and not self._signer(cluster):
             self.use(Initializations).check_may_sign(cluster, request.authority, request.identity, anchor)

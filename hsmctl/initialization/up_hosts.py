@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,7 +14,7 @@ from hsmctl.base.fanout import each_within
 from hsmctl.base.text_format import shell_word, some
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.cluster.cluster_table import cluster_table
+from hsmctl.cluster.cluster_section import new_section
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
@@ -119,10 +118,10 @@ class UpHosts(Service):
         warnings = [left_out_warning(name, why, cluster) for name, why in reasons_by_name.items()]
         foreign_names = [host.name for host in hosts if host.use and host.name in reasons_by_name]
         if foreign_names and not self._listed_names(cluster):
-            own_names = json.dumps([host.name for host in (main, *others)], ensure_ascii=False)
+            own_names = ",".join(host.name for host in (main, *others))
             warnings.append(
-                f"status will expect {some(foreign_names)} to reach this cluster too, "
-                f"until you set clients = {own_names} under {cluster_table(self.context, cluster)}"
+                f"status will expect {some(foreign_names)} to reach this cluster too, until you run: "
+                + new_section(self.context, cluster).command({"clients": own_names})
             )
         return ChosenHosts(main=main, others=others, warnings=tuple(warnings))
 

@@ -17,6 +17,7 @@ from hsmctl.base.command import SAME_CLUSTER, Advice, Command, parts_of
 from hsmctl.base.errors import Conflict, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Prompt, PromptKind
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, some
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
@@ -279,9 +280,7 @@ class KeyReplication(Service):
         else:
             user = self.connection.context_of(route.source).user
         if not user:
-            raise UsageError(
-                "cannot list keys", "the context has no crypto user", "set user and password in the context"
-            )
+            raise UsageError("cannot list keys", "the context has no crypto user", ADD_CRYPTO_USER)
         if cluster_id in tokens and tokens[cluster_id].user == user:
             owner = tokens[cluster_id]
         elif self._has_own_password(route, cluster_id, user):

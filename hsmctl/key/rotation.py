@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait
-from hsmctl.base.settings.hints import ADD_CLIENT, SET_TOKEN_CLUSTER
+from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.change.operations import Reader, Runner, check_preconditions
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -219,10 +219,10 @@ class KeyRotation(Service):
         """Ask cloudhsm-cli who uses the old key and whether it has a quorum; PKCS#11 shows neither."""
         if not replica.cluster_id:
             if "cloudhsm" in replica.address:
-                return _Access(warnings=(f"{_NOT_CARRIED}: {SET_TOKEN_CLUSTER}",))
+                return _Access(warnings=(f"{_NOT_CARRIED}: " + set_token_cluster(replica.name),))
             return _Access()
         if not self.connection.host_names(replica.cluster_id):
-            return _Access(warnings=(f"{_NOT_CARRIED}: {ADD_CLIENT}",))
+            return _Access(warnings=(f"{_NOT_CARRIED}: " + ADD_CLIENT,))
         try:
             with self.use(ClusterKeys).session(replica, seconds) as (console, session):
                 report = only_report(session, old)

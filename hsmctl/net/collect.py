@@ -118,7 +118,7 @@ class NetCollector(Service):
             Denied: the credentials are not accepted, or belong to another account than the context's.
         """
         if not (ends.clients or ends.members):
-            fix = f"give --client ID|IP|CIDR, or {client_hint(self.context, 'source')}"
+            fix = "give --client ID|IP|CIDR, or " + client_hint(self.context, "source")
             raise UsageError("no client to check", "none is given, and no client of the context has a source", fix)
         selected_hsm = _selected_hsm(ends.cluster, hsm_id)
         caller = self.account.caller()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.base.settings.hints import NAMES, ClusterSection
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.serving import hsm_addresses
@@ -33,15 +34,17 @@ class ExpectedClients(Service):
     def admission(self, cluster: Cluster, host: str) -> tuple[str, str]:
         """For a host that the security group does not allow: a caution, and hsmctl's own command. Both may be empty."""
         key = cluster.name if cluster.name in self.context.cluster else cluster.cluster_id
-        table = f"clients in [context.{self.context.name}.cluster.{key}]"
+        section = ClusterSection(key)
         if served_id := self.foreign(cluster).get(host):
-            return f"{host} serves {served_id}. Allow it only if it needs both clusters, and list it under {table}.", ""
+            add = section.command({"clients": host}, add=True)
+            return f"{host} serves {served_id}. Allow it only if it needs both clusters, and then run: " + add, ""
         command = ""
         if any(entry.name == host and entry.remote for entry in self.connection.context_of(cluster).clients):
             command = Command("client add", host, cluster=cluster.cluster_id)
         if not self.is_unassigned(cluster, host):
             return "", command
-        return f"If {host} serves another cluster, do not allow it: list this one's hosts under {table}.", command
+        list_hosts = section.command({"clients": NAMES})
+        return f"If {host} serves another cluster, do not allow it, and list this one's hosts: " + list_hosts, command
 
     def is_unassigned(self, cluster: Cluster, host: str) -> bool:
         """Whether there are other clusters, and neither the context nor a look says which one a host serves."""

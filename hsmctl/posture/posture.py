@@ -17,7 +17,8 @@ from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings.hints import SET_TOKEN_CLUSTER, toml_hint
+from hsmctl.base.settings.hints import set_token_cluster
+from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
@@ -300,13 +301,13 @@ class PostureChecks(Service):
         mine = [each for each in self.connection.key_replicas(cluster) if each.cluster_id == cluster.cluster_id]
         if not mine:
             why = "no token of the context belongs to it"
-            raise Conflict(f"keys of {cluster.cluster_id}", why, SET_TOKEN_CLUSTER)
+            raise Conflict(f"keys of {cluster.cluster_id}", why, set_token_cluster())
         if not is_stored(self.connection.login_entry(mine[0]).password):
             why = "the crypto user's password is not stored"
             raise Conflict(
                 f"keys of {cluster.cluster_id}",
                 why,
-                toml_hint("run " + Command("key lint", cluster=SAME_CLUSTER) + ", or store the password", "password"),
+                "run " + Command("key lint", cluster=SAME_CLUSTER) + ", or " + stored_login_hint(has_user=True),
             )
         listing = self.use(Keys).list(mine, seconds=_KEY_SECONDS)
         return self.use(KeyLinter).judge(listing.replica, listing.inventory.keys, mine, LintOptions())

@@ -16,7 +16,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
-from hsmctl.base.settings.hints import ADD_CLIENT, SET_TOKEN_CLUSTER
+from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
@@ -65,7 +65,9 @@ class KeyCoverage(Service):
             return None
         replica = cluster_tokens[0]
         if not replica.cluster_id:
-            return _unknown(f"{replica.name} shows a cluster as one token", SET_TOKEN_CLUSTER, asked=False)
+            return _unknown(
+                f"{replica.name} shows a cluster as one token", set_token_cluster(replica.name), asked=False
+            )
         if not self.connection.host_names(replica.cluster_id):
             return _unknown(f"PKCS#11 shows {replica.cluster_id} as one token", ADD_CLIENT, asked=False)
         try:

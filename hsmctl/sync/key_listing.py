@@ -16,7 +16,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, TimedOut
 from hsmctl.base.fanout import late, within
 from hsmctl.base.progress import PROGRESS
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
 from hsmctl.cluster.rules.count_gaps import latest, recent
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
@@ -165,7 +165,7 @@ class KeyListings(Service):
             return UnlistedUser(user=name, reason=UnlistedReason.KMS, why="KMS manages its password")
         if is_stored(self.connection.checking_source(cluster_id, name)) or (is_named and may_prompt):
             return None
-        fix = toml_hint(f"store the password of {name}", f'passwords.{name} = {{ secretsmanager = "hsm/{name}" }}')
+        fix = f"say where the password of {name} is stored: " + config_set({f"passwords.{name}": PASSWORD_SOURCE})
         return UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why="its password is not stored", fix=fix)
 
     def _with_keys_of(

@@ -18,7 +18,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import FanOut, each, late
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import NAMES, config_set
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
@@ -78,7 +78,7 @@ class ReplicaChecks(Service):
             raise Denied(
                 "--deep is not allowed to use any key",
                 "the context does not set deep_allow",
-                toml_hint("list the labels of the keys that may be used once on every HSM", "deep_allow"),
+                "list the labels of the keys that may be used once on every HSM: " + config_set({"deep_allow": NAMES}),
             )
         return secrets.token_bytes(NONCE_BYTES)
 

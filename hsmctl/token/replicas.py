@@ -13,7 +13,16 @@ from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.entries import TokenEntry
-from hsmctl.base.settings.hints import ADD_CRYPTO_USER, SET_TOKEN_CLUSTER, toml_hint
+from hsmctl.base.settings.hints import (
+    ADD_CRYPTO_USER,
+    FILE,
+    HOST,
+    NAME,
+    PASSWORD_SOURCE,
+    USER,
+    set_token,
+    set_token_cluster,
+)
 from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.token.rules.replica import Replica
 
@@ -59,7 +68,7 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
         raise UsageError(
             f"context {context.name or 'without a name'} has no tokens",
             "this command needs an entry for a PKCS#11 library",
-            toml_hint("add a token; for the library on a client host, also set host", table="tokens"),
+            "add a token; for the library on a client host, also set its host: " + set_token(NAME, module=FILE),
         )
     return tuple(map(entry_replica, context.tokens))
 
@@ -86,7 +95,7 @@ def as_crypto_user(replicas: Sequence[Replica], user: str) -> tuple[Replica, ...
     chosen = []
     for replica in replicas:
         if not replica.cluster_id:
-            fix = f"name a cluster with --cluster; or, if this token is one, {SET_TOKEN_CLUSTER}"
+            fix = "name a cluster with --cluster; or, if this token is one, " + set_token_cluster(replica.name)
             raise UsageError(f"cannot log in as {user}", f"token {replica.name} names no cluster", fix)
         chosen.append(replace(replica, user=user))
     return tuple(chosen)
@@ -125,8 +134,8 @@ def no_token_error(context: Context, cluster_id: str | None, missing: MissingSet
 
 def no_entry(cluster_id: str) -> MissingSetting:
     """What a comparison of tokens lacks, which reads only those with an entry."""
-    settings = ("name", "module", "host", f'cluster = "{cluster_id}"', "user", "password")
-    return MissingSetting("this check needs an entry for its token", toml_hint("add it", *settings, table="tokens"))
+    add = set_token(NAME, module=FILE, host=HOST, cluster=cluster_id, user=USER, password=PASSWORD_SOURCE)
+    return MissingSetting("this check needs an entry for its token", "add it: " + add)
 
 
 def _address(entry: TokenEntry) -> str:

@@ -16,10 +16,11 @@ from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings.additions import add_context, add_settings
 from hsmctl.base.settings.clusters import every_variant
-from hsmctl.base.settings.default import check_context_name
+from hsmctl.base.settings.editor import check_context_name, editing
+from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.loader import context_from, read
+from hsmctl.base.settings.typed import typed_settings, typed_value
 from hsmctl.host.rules.user import check_name
 
 _PLACES = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, SourceKind.FILE)
@@ -64,10 +65,11 @@ def completed(context: Context, values: FieldValues, path: Path) -> Context:
     added = _added_settings(typed)
     checked = context_from(name, {"user": context.user, **added} if context.user else added, path)
     if typed["save"] != _SESSION_ONLY:
-        if _needs_copy(context):
-            add_context(path, name, {**_account_settings(context), "read_only": False, **added}, like=context.name)
-        else:
-            add_settings(path, name, added)
+        with editing(path) as file:
+            if _needs_copy(context):
+                file.add_context(name, like=context.name)
+                file.set(name, {**_account_settings(context), "read_only": "false"})
+            file.set(name, typed_settings(added))
     return replace(context, name=name, read_only=False, **{key: getattr(checked, key) for key in added})
 
 
@@ -114,7 +116,7 @@ def _added_settings(typed: dict[str, str]) -> dict[str, Any]:
         kind, _, place = typed["password"].partition(":")
         if kind not in _PLACES or not place:
             raise UsageError("Password in", "it names a place, and is not the password", f"write {_PLACES_TEXT}")
-        added["password"] = {kind: place}
+        added["password"] = typed_value(parse_key("password"), typed["password"])
     if "host" in typed:
         added["clients"] = [client_entry(typed["host"], typed["source"], sudo=bool(typed["sudo"]))]
     return added

@@ -10,9 +10,10 @@ from typing import Any
 from hsmctl.app.form_fields import FieldValues, FormAnswer, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, Settings
-from hsmctl.base.settings.additions import add_client, add_cluster_table
+from hsmctl.base.settings.editor import editing
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.loader import context_from, read
+from hsmctl.base.settings.typed import typed_settings
 from hsmctl.connection import Connection
 
 ADDRESS = "ssh"
@@ -75,12 +76,14 @@ class TypedSettings:
             return
         context = self._connection.context
         if self._host:
-            add_client(self._path, context.name, self._host)
+            with editing(self._path) as file:
+                file.set(context.name, typed_settings({"clients": [self._host]}))
             self._saved = replace(self._saved, context=replace(self._saved.context, clients=context.clients))
         for name, table in self._tables.items():
             in_file = read(self._path).get(context.name)
             if in_file and {client.name for client in in_file.clients}.issuperset(table.get("clients", ())):
-                add_cluster_table(self._path, context.name, name, table)
+                with editing(self._path) as file:
+                    file.set(context.name, typed_settings({"cluster": {name: table}}))
         self._saved = None
 
     def drop(self) -> None:

@@ -28,8 +28,9 @@ from hsmctl.base.aws_profiles import AwsProfile, described_profiles
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags
-from hsmctl.base.settings.default import save_first_context
+from hsmctl.base.settings.editor import editing
 from hsmctl.base.settings.loader import LAB, config_path, load
+from hsmctl.base.settings.typed import typed_settings
 from hsmctl.base.text_format import counted, printable, some
 
 if TYPE_CHECKING:
@@ -142,7 +143,11 @@ class AwsPanel(Panel):
             self._region.expanded = True
             return
         try:
-            save_first_context(config_path(self._command.environ), context)
+            values = {key: getattr(context, key) for key in ("profile", "region", "account_id", "read_only")}
+            with editing(config_path(self._command.environ), self._command.environ) as file:
+                file.add_context(context.name)
+                file.set_default(context.name)
+                file.set(context.name, typed_settings(values))
         except HsmctlError as error:
             self.workers.cancel_node(self)
             _show_lines(self._messages, _error_lines(error))

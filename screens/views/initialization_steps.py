@@ -244,7 +244,7 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
         "Passwords": _passwords_text(context),
     }
     for name, value, fix in needed:
-        text = value or f"Next: {fix}".replace("context.NAME", f"context.{context.name or 'NAME'}")
+        text = value or f"Next: {fix}"
         mark = Mark.REPORTED if value else Mark.BAD
         yield from _checked(sign(mark), name, text, width)
     for name, value in optional.items():
@@ -255,7 +255,7 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
         yield from _checked(bullet, name, value or "chosen in the form", width)
 
 
-_WRITABLE = "use a context with read_only = false"
+_WRITABLE = "use a context that is not read_only"
 
 
 def _checked(mark: Span, name: str, value: str, width: int) -> Iterator[Spans]:

@@ -30,6 +30,7 @@ from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.app.team import Team, TeamStatus
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
+from hsmctl.base.settings.hints import STATE_URL, config_set
 from hsmctl.base.text_format import age, counted
 from hsmctl.state.shared_locks import TeamLock
 
@@ -42,7 +43,7 @@ ONLINE = form_command(
     "online", "refuse changes again while S3 fails", "team", "online", changes=False, label="work online"
 )
 _NOT_SHARED: tuple[Spans, ...] = (
-    (('To share locks, holds and the journal, set state = "s3://BUCKET/PREFIX" in the context.', TextRole.MUTED),),
+    (("To share locks, holds and the journal: " + config_set({"state": STATE_URL}), TextRole.MUTED),),
 )
 _NO_LOCKS: tuple[Spans, ...] = ((("No machine holds a lock.", TextRole.STRONG),),)
 

@@ -30,6 +30,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied
 from hsmctl.base.evidence import Failed, Ok, value_or
 from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.settings.hints import FILE, NAME, set_token
 from hsmctl.base.text_format import counted
 from hsmctl.token.rules.mechanism import TokenFacts
 
@@ -41,12 +42,9 @@ _COMPARE_ALL = CHECK._replace(
 _NO_TOKEN: tuple[Spans, ...] = (
     (("The context has no PKCS#11 token.", TextRole.STRONG),),
     (("A cluster with a client host and a crypto user needs none: open its Keys.", TextRole.MUTED),),
-    (("Add others to the configuration file (hsmctl config path), then start hsmctl again:", TextRole.MUTED),),
+    (("Add others in a shell, then start hsmctl again:", TextRole.MUTED),),
     (),
-    (("  [[context.NAME.tokens]]", TextRole.ACCENT),),
-    (('  name = "dev"', TextRole.ACCENT),),
-    (('  module = "/usr/lib/softhsm/libsofthsm2.so"', TextRole.ACCENT),),
-    (('  label = "dev"', TextRole.ACCENT),),
+    ((f"  {set_token(NAME, module=FILE)}", TextRole.ACCENT),),
 )
 
 

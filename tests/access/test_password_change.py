@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -402,9 +401,9 @@ def test_the_advice_names_the_table_that_each_cluster_has(vault: Vault) -> None:
     cluster = vault.plane.held[world.CLUSTER]
     tables = {cluster.name: ClusterEntry(), "copy": ClusterEntry()}
     vault.context = replace(vault.context, cluster=tables, clients=(ClientEntry(name="app1"),))
-    assert f"[context.lab.cluster.{cluster.name}]" in vault.change("crypto_user", code=5).err
+    assert f"config set cluster.{cluster.name}." in vault.change("crypto_user", code=5).err
     sole_use = vault.connect().use(PasswordSharing).sole_use(cluster, "crypto_user", vault.sink("crypto_user"))
-    assert "[context.lab.cluster.copy]" in sole_use.fix
+    assert "config set cluster.copy." in sole_use.fix
 
     tables[cluster.name] = ClusterEntry(passwords={"crypto_user": vault.source("own")})
     vault.change("crypto_user", f"--sink {vault.sink('own')}")
@@ -525,7 +524,7 @@ def test_a_resumed_change_waits_until_a_new_clone_has_its_own_place(vault: Vault
         vault.journal.written.append({**operation, "kind": "step-done", "number": 3, "found": {"user": "admin"}})
     vault.forget_journal_after(*killed)
     vault.add_cluster()
-    assert f"cluster.{OTHER}]" in vault.resume(5).err
+    assert f"config set cluster.{OTHER}." in vault.resume(5).err
     assert vault.storage("admin").read() == Secret(ADMIN_PASSWORD)
     assert vault.hsms.attempts == ["admin"]
     if killed != ("step-done", 2):
@@ -622,10 +621,7 @@ def test_after_a_change_to_another_place_the_advice_corrects_the_context(any_vau
     any_vault.change("crypto_user", f"--sink {any_vault.sink('new')}")
     checked, next_step = advice_after_a_refusal(any_vault)
     assert f"hsmctl set this password on {world.NOW:%Y-%m-%d}" in checked
-    table, setting = next_step.removeprefix("In ").split(", set ")
-    advised = tomllib.loads(f"{table}\n{setting}")["context"]["prod"]["cluster"][world.CLUSTER]["password"]
-    where = any_vault.source("new").where
-    assert advised == {any_vault.kind: list(where) if any_vault.kind == "keyring" else where[0]}
+    assert next_step.startswith(f"hsmctl config set cluster.{world.CLUSTER}.password {any_vault.sink('new')}")
 
 
 def test_after_a_change_by_someone_else_the_advice_corrects_the_stored_copy(vault: Vault) -> None:
@@ -666,7 +662,7 @@ def test_a_repair_does_not_bring_back_the_old_password(tmp_path: Path, verb: str
         del vault.hsms.users[world.HSMS[1]]["crypto_user"]
     else:
         lock(vault, "crypto_user")
-    assert "set passwords.crypto_user = " in vault.run(f"user {verb} crypto_user", 5).err
+    assert ".passwords.crypto_user " in vault.run(f"user {verb} crypto_user", 5).err
     (tmp_path / "crypto_user").write_text(new_password.reveal())
     vault.run(f"user {verb} crypto_user")
     assert vault.password("crypto_user") == new_password

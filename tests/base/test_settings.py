@@ -12,8 +12,7 @@ import pytest
 
 from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings import Context, ContextKind, Flags, check_may_write
-from hsmctl.base.settings import values as settings_values
+from hsmctl.base.settings import Context, ContextKind, Flags, check_may_write, keys
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.base.settings.loader import folders, load, load_lab_context, read
 
@@ -91,10 +90,10 @@ def test_every_field_of_a_context_is_read(environ: dict[str, str], tmp_path: Pat
 def test_keys_of_a_context_a_token_and_a_client_are_their_fields() -> None:
     lab_only = {"access_key_id", "secret_access_key_file", "closed_groups", "workload"}
     context = {field.name for field in fields(Context)} - {"name", "secret_access_key", *lab_only}
-    assert set(settings_values._KEYS) == context
-    assert set(settings_values._LAB_KEYS) == context | lab_only
-    assert set(settings_values._TOKEN_KEYS) == {field.name for field in fields(TokenEntry)}
-    assert set(settings_values._CLIENT_KEYS) == {field.name for field in fields(ClientEntry)}
+    assert set(keys.CONTEXT_KEYS) == context
+    assert set(keys.LAB_KEYS) == context | lab_only
+    assert set(keys.TOKEN_KEYS) == {field.name for field in fields(TokenEntry)}
+    assert set(keys.CLIENT_KEYS) == {field.name for field in fields(ClientEntry)}
 
 
 def test_an_option_comes_before_the_variable_and_the_default_context(environ: dict[str, str]) -> None:
@@ -188,10 +187,15 @@ def test_variables_choose_the_folders(tmp_path: Path) -> None:
         ("[context.p]\nregoin = 'x'", "context.p.regoin", "unknown key", "did you mean region?"),
         ("[context.p]\nqqq = 1", "context.p.qqq", "unknown key", "known: kind, profile"),
         ("[context.p]\naccess_key_id = 'x'", "context.p.access_key_id", "unknown key", ""),
-        ("[context.p]\nregion = 1", "context.p.region", "not a string", 'region = "eu'),
+        ("[context.p]\nregion = 1", "context.p.region", "not a string", "config set region TEXT --context p"),
         ("[context.p]\nprotect = 'yes'", "context.p.protect", "not true or false", ""),
         ("[context.p]\naccount_id = 111122223333", "context.p.account_id", "not a string", ""),
-        ("[context.p]\naccount_id = '1'", "context.p.account_id", "not a 12-digit account ID", 'account_id = "'),
+        (
+            "[context.p]\naccount_id = '1'",
+            "context.p.account_id",
+            "not a 12-digit account ID",
+            "config set account_id ",
+        ),
         ("[context.p]\nprice_per_hour = '1.6'", "context.p.price_per_hour", "not an amount", ""),
         ("[context.p]\nprice_per_hour = nan", "context.p.price_per_hour", "not an amount", ""),
         ("[context.p]\nprice_per_hour = 1e999", "context.p.price_per_hour", "not an amount", ""),
@@ -199,7 +203,7 @@ def test_variables_choose_the_folders(tmp_path: Path) -> None:
         ("[context.p]\nclusters = 'x'", "context.p.clusters", "not a list", ""),
         ("[context.p]\nclusters = ['x', 1]", "context.p.clusters[1]", "not a string", ""),
         ("[context.p]\nsubnets = ['x']", "context.p.subnets", "not a table", ""),
-        ("[context.p]\npassword = 'hunter2'", "context.p.password", "not a valid secret source", "{ prompt = true }"),
+        ("[context.p]\npassword = 'hunter2'", "context.p.password", "not a valid secret source", "fd:N or prompt"),
         ("[[context.p.tokens]]\nname = 'a'", "context.p.tokens[0].module", "missing", ""),
         ("[[context.p.tokens]]\nlable = 'a'", "context.p.tokens[0].lable", "unknown key", "did you mean label?"),
         ("[context]\np = 1", "context.p", "not a table", ""),

@@ -163,7 +163,7 @@ def test_a_cluster_that_aws_no_longer_knows_needs_a_table_by_id(tmp_path):
     assert connection.context_of("cluster-pinned22222").user == "pay"
     with pytest.raises(Conflict, match="Name tag") as refused:
         connection.context_of("cluster-gone2222222")
-    assert "[context.NAME.cluster.cluster-gone2222222]" in refused.value.hint
+    assert "config set cluster.cluster-gone2222222.password " in refused.value.hint
 
 
 def test_a_resumed_operation_compares_the_settings_of_its_own_cluster(tmp_path):

@@ -133,7 +133,10 @@ def test_show_prints_the_source_of_a_secret_but_not_the_arguments_of_its_command
     ("before", "after"),
     [
         ("# mine\n[context.prod]\n", 'default_context = "prod"\n# mine\n[context.prod]\n'),
-        ('# default_context = "x" # y\n[context.prod]\n', 'default_context = "prod" # y\n[context.prod]\n'),
+        (
+            '# default_context = "x" # y\n[context.prod]\n',
+            'default_context = "prod"\n# default_context = "x" # y\n[context.prod]\n',
+        ),
         (
             "ui = {}\r\ndefault_context = 'old' # why\r\n[context.old]\r\n[context.prod]\r\n",
             'ui = {}\r\ndefault_context = "prod" # why\r\n[context.old]\r\n[context.prod]\r\n',
@@ -158,7 +161,6 @@ def test_use_context_changes_one_line_of_the_file(tmp_path: Path, before: str, a
     [
         ("[context.prod]", "prdo", ExitCode.USAGE),
         ("[context.prod]", "lab", ExitCode.USAGE),
-        ('"default_context" = "prod"\n[context.prod]\n[context.x]', "x", ExitCode.CONFLICT),
     ],
 )
 def test_use_context_leaves_the_file_alone_when_it_refuses(tmp_path: Path, text: str, name: str, code: int) -> None:

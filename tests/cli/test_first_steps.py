@@ -22,12 +22,12 @@ NEED_HOST = ("status --no-reach", "sync check", "key list")
 @pytest.mark.parametrize(
     ("context", "lines", "advice"),
     [
-        (FLAGS, CODES, f"hsmctl config init --profile prod --region {REGION}"),
-        (SAVED, NEED_HOST, '[[context.prod.clients]]\n  name = "app1"\n  host = '),
-        (SAVED, ["net explain"], "source = "),
-        (SOURCE, NEED_HOST, "add host to the entry of app1"),
-        (HOST, ["net explain"], "add source to the entry of app1"),
-        (HOST, ["sync check", "key list"], "[context.prod]\n  user = "),
+        (FLAGS, CODES, "hsmctl config set clients.NAME."),
+        (SAVED, NEED_HOST, "config set clients.NAME.host HOST"),
+        (SAVED, ["net explain"], "config set clients.NAME.source INSTANCE"),
+        (SOURCE, NEED_HOST, "config set clients.app1.host HOST"),
+        (HOST, ["net explain"], "config set clients.app1.source INSTANCE"),
+        (HOST, ["sync check", "key list"], "config set user USER password "),
     ],
 )
 def test_the_next_setting_is_named(context, lines, advice) -> None:

@@ -114,6 +114,8 @@ COMMANDS = {
     "quorum.sign@1": ["quorum", "sign", "{folder}/approve.json", "--user", "alice", "--key", "{folder}/alice.pem"],
     "explain@1": ["explain", "CKR_PIN_LOCKED"],
     "doctor.check@1": ["doctor"],
+    "config.set@1": ["config", "set", "canary", "true", "-c", "prod"],
+    "config.unset@1": ["config", "unset", "canary", "-c", "prod"],
     "config.use-context@1": ["config", "use-context", "prod"],
     "help.topics@1": ["help"],
     "help.schemas@1": ["help", "schema"],
@@ -184,7 +186,7 @@ def test_the_answer_of_a_command_matches_its_schema(schema: str, world: Callable
         here.account.policies["user/dev"] = ()
     if schema == "posture.verify@1":
         hsmctl(here, *(word.format(folder=tmp_path) for word in COMMANDS["posture.report@1"]), folder=tmp_path)
-    if schema == "config.use-context@1":
+    if schema in ("config.use-context@1", "config.unset@1"):
         (tmp_path / "config.toml").write_text("[context.prod]\n")
     words = [word.format(folder=tmp_path) for word in COMMANDS[schema]]
     document = hsmctl(here, "-o", "json", *words, folder=tmp_path).document

@@ -125,7 +125,7 @@ def test_a_host_is_to_be_listed_in_the_table_that_its_cluster_has() -> None:
     world.clients.hosts["app2"] = (OF_COPY,)
     clients = (ClientEntry(name="app1"), ClientEntry(name="app2"))
     context = replace(lab_context(), clients=clients, cluster={"copy": ClusterEntry(clients=())})
-    advice = "under clients in [context.lab.cluster.copy]"
+    advice = "hsmctl config set cluster.copy.clients "
     assert advice in hsmctl(world, "client", "check", "app2", "--cluster", CLUSTER, context=context).out
     plan = hsmctl(world, "client", "add", "app2", "--cluster", COPY, "--dry-run", context=context)
     assert advice in " ".join(plan.out.split()), plan.err

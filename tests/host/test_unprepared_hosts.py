@@ -5,15 +5,14 @@ from __future__ import annotations
 import shlex
 import subprocess
 import time
-import tomllib
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 import pytest
 from support.host.sshd import Sshd, prepared, public, running
 
+from hsmctl.base.command import commands_in
 from hsmctl.base.errors import Denied, Unreachable, UsageError
-from hsmctl.base.settings.hints import hint_lines
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.exec_host import ExecHost
@@ -189,14 +188,14 @@ def test_a_proxy_command_that_asks_is_named(server):
     stopped_by_terminal = "ProxyCommand sh -c 'kill -TTIN 0'"
     with pytest.raises(Unreachable, match="asks for input at the terminal") as refusal:
         connected(server, stopped_by_terminal)
-    assert "exec = " in refusal.value.hint
+    assert "config set clients.app1.exec " in refusal.value.hint
 
 
 def test_an_algorithm_that_only_openssh_has_leads_to_exec(tmp_path):
     server = prepared(tmp_path, "Ciphers chacha20-poly1305@openssh.com")
     with running(server), pytest.raises(Unreachable, match="no acceptable ciphers") as refusal:
         connected(server)
-    assert "exec = " in refusal.value.hint
+    assert "config set clients.app1.exec " in refusal.value.hint
 
 
 @contextmanager
@@ -225,7 +224,10 @@ def test_the_exec_line_of_a_refusal_works(server):
     with pytest.raises(Denied) as refusal:
         connected(server)
     restrict(server, "")
-    says, _, setting = hint_lines(refusal.value.hint.replace("~/.ssh/hsmctl-%C", f"{server.folder}/hinted"))
-    login = shlex.split(says.partition(" run ")[2].partition(" and replace")[0])
-    with master(server, login), closing(ExecHost("app1", tomllib.loads(setting)["exec"], soon())) as host:
+    texts = (
+        refusal.value.hint.partition(" run ")[2].partition(", then")[0],
+        commands_in(refusal.value.hint)[0].arguments[1],
+    )
+    login, command = (shlex.split(text.replace("~/.ssh/hsmctl-%C", f"{server.folder}/hinted")) for text in texts)
+    with master(server, login), closing(ExecHost("app1", command, soon())) as host:
         assert host.run(("echo", "there"), b"", soon()).stdout == b"there\n"

@@ -24,7 +24,7 @@ def test_the_plan_warns_unless_the_table_that_it_advises_is_there(tmp_path: Path
     planned = region.run(*UP, "--dry-run", "-o", "wide", context=WITH_BILLING)
     assert planned.code == 0
     assert "warning: crypto_users names billing, which cluster up does not create" in planned.out
-    assert "Set crypto_users = [] under [context.lab.cluster.orders]" in planned.out
+    assert "hsmctl config set cluster.orders.crypto_users ''" in planned.out
     with_table = replace(WITH_BILLING, cluster={"orders": ClusterEntry(crypto_users=())})
     assert "crypto_users" not in region.run(*UP, "--dry-run", context=with_table).out
 

@@ -101,7 +101,7 @@ def test_nothing_is_bought_unless_the_cli_starts_even_with_a_waiver(region: Regi
 
 def test_a_crypto_user_without_a_password_is_not_advised_again(region: Region) -> None:
     refusal = region.run(*UP, context=replace(CONTEXT, password=None)).err
-    assert ("password = " in refusal, "user = " in refusal) == (True, False)
+    assert ("set password " in refusal, "set user " in refusal) == (True, False)
 
 
 def test_an_old_cli_is_refused_and_an_unsupported_one_is_named(region: Region) -> None:

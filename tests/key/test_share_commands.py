@@ -70,7 +70,7 @@ def test_other_commands_and_a_context_without_a_crypto_user_still_need_a_token(t
     ):
         ran = hsmctl(cluster(), *words, context=context, folder=tmp_path)
         assert ran.code != 0
-        assert f"[[context.prod.{table}]]" in ran.err
+        assert f"hsmctl config set {table}." in ran.err
 
 
 QUORUM = {"manage_quorum": 2, "use_quorum": 2, "shared": {"bob": "full"}}

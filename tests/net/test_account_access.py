@@ -15,12 +15,14 @@ from support.command_run import hsmctl
 from support.world import World, connected
 
 from hsmctl.aws.session import Aws
+from hsmctl.base.command import commands_in
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.editor import ConfigFile
 from hsmctl.base.settings.entries import AccountEntry
-from hsmctl.base.settings.hints import access_hint, hint_lines
+from hsmctl.base.settings.hints import access_hint
 from hsmctl.base.settings.loader import read
 from hsmctl.net.io.account_sessions import AccountSessions
 from hsmctl.net.io.aws_operations import OPERATIONS
@@ -45,8 +47,10 @@ def test_an_accounts_own_entry_comes_before_the_role_for_all(tmp_path):
 
 
 def test_the_hint_is_a_setting_that_gives_access(tmp_path):
-    _, *toml = hint_lines(access_hint(OTHER), "prod")
-    assert context_of(tmp_path, "\n".join(toml)).access_to(OTHER).role == "hsmctl-network"
+    key, _ = commands_in(access_hint(OTHER))[0].arguments
+    file = ConfigFile(tmp_path, f'[context.prod]\naccounts.{OTHER}.profile = "wrong"')
+    file.set("prod", {key: "hsmctl-network"})
+    assert file.contexts()["prod"].access_to(OTHER) == AccountEntry(role="hsmctl-network")
 
 
 @pytest.mark.parametrize(

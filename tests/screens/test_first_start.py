@@ -7,16 +7,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-import pytest
 from hsmctl.screens.first_start import FirstStartApp
 from support.screens.stage import Stage
 from support.world import World
 
 from hsmctl.app.plans import playbook_of, with_key_check, with_warnings
 from hsmctl.base.aws_profiles import described_profiles
-from hsmctl.base.errors import UsageError
-from hsmctl.base.settings import Context, Flags
-from hsmctl.base.settings.default import save_first_context
+from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
@@ -72,11 +69,11 @@ async def test_the_context_is_read_only_and_pinned_to_the_account_that_answered(
 async def test_a_file_that_appears_meanwhile_stays_and_escape_goes_on_without_saving(tmp_path: Path) -> None:
     async with _started(tmp_path, World()) as stage:
         (tmp_path / "new").mkdir()
-        (tmp_path / "new/config.toml").write_text("# mine")
+        (tmp_path / "new/config.toml").write_text("[context.prod-eu]")
         await stage.pilot.press("down", "tab", "enter", *"eu-west-2", "enter", "ctrl+j")
-        await stage.sees("overwritten")
+        await stage.sees("it exists")
         await stage.pilot.press("escape")
-    assert (tmp_path / "new/config.toml").read_text() == "# mine"
+    assert (tmp_path / "new/config.toml").read_text() == "[context.prod-eu]"
     assert stage.app.return_value == {"profile": "prod [eu]", "region": "eu-west-2"}
 
 
@@ -87,10 +84,3 @@ def test_a_profile_that_may_prompt_is_known_also_by_its_source(tmp_path: Path) -
         ("prod [eu]", "SSO, 111122223333", False),
         ("admin", "role", True),
     ]
-
-
-@pytest.mark.parametrize("name", ["", "lab", "a.b", 'a"]'])
-def test_a_name_that_no_context_can_have_writes_nothing(tmp_path: Path, name: str) -> None:
-    with pytest.raises(UsageError):
-        save_first_context(tmp_path / "config.toml", Context(name=name))
-    assert not list(tmp_path.iterdir())

@@ -527,7 +527,7 @@ LIST = list_view(
         Column(title="CONFIGURATION", cell=lambda row: row.config_folder or "", wide=True),
     ),
     lambda row: row.name,
-    nothing=f"no client hosts; {ADD_CLIENT}",
+    nothing="no client hosts; " + ADD_CLIENT,
 )
 CHECK: View[ClientCheck] = View(
     schema="client.check@1",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from importlib import import_module
@@ -10,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.app.commands.config_set import add_first_context, first_context_name, set_values, unset
 from hsmctl.base.errors import Conflict, ExitCode, UsageError, explained
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_private
@@ -17,6 +17,7 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, Flags, Settings, Ui
 from hsmctl.base.settings.check import problems
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
+from hsmctl.base.settings.hints import config_unset
 from hsmctl.base.settings.lines import key_lines, line_of
 from hsmctl.base.settings.loader import LAB, VARIABLES, config_path, config_text, context_from, read, read_ui
 from hsmctl.base.settings.values import nearest
@@ -78,7 +79,7 @@ def _ui_problems(ui: Ui) -> Iterator[tuple[str, str, str]]:
     """What the terminal UI would refuse; it is imported only if the file has settings for it."""
     if ui.theme or ui.keys:
         for key, error in import_module("hsmctl.screens").invalid_settings(ui):
-            yield key, str(error), 'theme = "hsmctl"' if key == "ui.theme" else error.hint
+            yield key, str(error), config_unset(key) if key == "ui.theme" else error.hint
 
 
 def _variable_problems(environ: Mapping[str, str], contexts: Iterable[str]) -> Iterator[tuple[str, str, str]]:
@@ -443,11 +444,12 @@ def init(session: Session) -> int:
 
     With --profile or --region it gets a read-only default context for them, named by --context or after the profile.
     """
-    from hsmctl.base.settings.default import save_first_context
+    from hsmctl.base.settings.editor import editing
 
     where = config_path(session.environ)
+    exists = Conflict(f"{where} exists", "an existing configuration is never overwritten", "hsmctl config check")
     if where.exists() or where.is_symlink():
-        raise Conflict(f"{where} exists", "an existing configuration is never overwritten", "hsmctl config check")
+        raise exists
     flags = session.flags
     if flags.profile or flags.region:
         context = _first_context(flags, where)
@@ -456,7 +458,11 @@ def init(session: Session) -> int:
             if flags.region and mistake.key == "region":  # a missing profile can still be created
                 raise UsageError("--region", mistake.why, "write the region like eu-central-1")
         examples = EXAMPLE[EXAMPLE.index("# account_id") :].replace("[context.prod", f"[context.{context.name}")
-        save_first_context(where, context, examples)
+        with editing(where, session.environ) as file:
+            if file.text:
+                raise exists
+            add_first_context(file, context.name, flags)
+            file.add_comments(examples)
         session.out.say(f"created the read-only context {context.name}, which is the default")
         for mistake in mistakes:
             session.out.say(f"warning: {mistake.key}: {mistake.why}")
@@ -470,27 +476,35 @@ def init(session: Session) -> int:
 
 def _first_context(flags: Flags, where: Path) -> Context:
     """A read-only context for the typed profile and region; raises UsageError for what the file could not hold."""
-    name = "-".join(re.findall(r"[A-Za-z0-9]+", flags.profile or ""))[:64]
-    if name in ("", LAB):
-        name = "default"
     settings = {"profile": flags.profile, "region": flags.region, "read_only": True}
-    return context_from(flags.context or name, {key: value for key, value in settings.items() if value}, where)
+    return context_from(first_context_name(flags), {key: value for key, value in settings.items() if value}, where)
 
 
 @verb("use-context", "hsmctl config use-context prod")
 @click.argument("name", metavar="CONTEXT", type=Completed("default context"))
 def use_context(session: Session, name: str) -> int:
     """Set the default context in the configuration file."""
-    from hsmctl.base.settings.default import set_default_context
+    from hsmctl.base.settings.editor import editing
 
-    set_default_context(config_path(session.environ), name)
+    with editing(config_path(session.environ), session.environ) as file:
+        file.set_default(name)
     chosen = session.environ.get("HSMCTL_CONTEXT", name)
     if chosen != name:
         session.out.say(f"warning: this shell still uses {chosen}, because HSMCTL_CONTEXT is set")
     return session.show_local(USE_CONTEXT, name)
 
 
-noun = Noun("config", "Show, check and create the configuration file.", path, show, check, init, use_context)
+noun = Noun(
+    "config",
+    "Set up, change, show and check the configuration.",
+    set_values,
+    unset,
+    path,
+    show,
+    check,
+    init,
+    use_context,
+)
 
 
 def _path_view(schema: str) -> View[str]:

@@ -26,7 +26,6 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings.hints import hint_lines
 from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.softhsm import explain_missing_softhsm, find_softhsm
 from hsmctl.base.text_format import counted, shell_word
@@ -36,7 +35,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.cluster.cluster_table import unmatched_tables
+from hsmctl.cluster.cluster_section import unmatched_sections
 from hsmctl.lab_client.lab import LabRunner
 
 if TYPE_CHECKING:
@@ -123,7 +122,7 @@ def _tested(session: Session, name: str | None) -> tuple[Cluster | None, Mapping
     except HsmctlError as error:
         return None, {"all": Tested(FindingLevel.UNKNOWN, "not tested: no cluster was read", error.hint, str(error))}
     if not name:
-        for warning in unmatched_tables(session.connection.context, clusters):
+        for warning in unmatched_sections(session.connection.context, clusters):
             session.out.say("warning: " + warning)
     usable = [each for each in clusters if each.active_hsms and each.state is ClusterState.ACTIVE]
     if not usable:
@@ -335,8 +334,8 @@ def _assumption_lines(assumed: Sequence[CheckResult], page: Page) -> Iterator[st
     for each in assumed:
         name = f"{each.level.mark.glyph} {each.what.removeprefix(_ASSUMPTION)}"
         yield from wrapped(name, each.says.split(), page.width, indent)
-        first, *toml = hint_lines(each.next_step or "")
-        yield from (f"{' ' * indent}{line}" for line in (f"next: {first}", *toml) if first)
+        if each.next_step:
+            yield f"{' ' * indent}next: {each.next_step}"
     yield "Assumptions that only a change can test were skipped; see hsmctl help limits"
 
 

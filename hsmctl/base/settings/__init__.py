@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.conveniences import OF_THE_LAB, ORDINARY, Conveniences
 from hsmctl.base.errors import Denied
+from hsmctl.base.settings.hints import config_set
 
 if TYPE_CHECKING:
     from hsmctl.base.secret import Source
@@ -166,6 +167,8 @@ def check_may_write(context: Context, break_glass: str = "") -> None:
     if not context.name:
         raise Denied("no context selected", "changes need a context", "choose one with --context NAME or --lab")
     if context.read_only:
-        raise Denied(name, "the context is read-only", "choose another context with --context NAME")
+        allow = config_set({"read_only": "false"}, context=context.name)
+        fix = "choose another context with --context NAME, or allow changes in this one: " + allow
+        raise Denied(name, "the context is read-only", fix)
     if context.protect and not break_glass:
         raise Denied(name, "the context is protected", "to change it anyway: --break-glass REASON")

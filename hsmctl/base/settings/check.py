@@ -20,6 +20,7 @@ from hsmctl.base.secret_names import name_problem
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.clusters import ID_PREFIX, PLACEHOLDER, is_template
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
+from hsmctl.base.settings.hints import HOST, config_set, set_client
 from hsmctl.base.settings.values import nearest
 from hsmctl.base.text_format import shell_word
 
@@ -37,6 +38,8 @@ class SettingProblem(NamedTuple):
     fix: str = ""
     is_note: bool = False
     """Whether it is as expected for now, and no command fails."""
+    is_outside: bool = False
+    """Whether the value may be right, and a file, program or AWS profile must change."""
 
 
 def problems(context: Context, environ: Mapping[str, str] = os.environ) -> Iterator[SettingProblem]:
@@ -92,7 +95,11 @@ def _cluster(key: str, entry: ClusterEntry, context: Context) -> Iterator[Settin
     if key.startswith(ID_PREFIX) and not _CLUSTER.fullmatch(key):
         yield SettingProblem(table, f"{key!r} is not a cluster ID", Command("cluster list", cluster=None))
     elif key.startswith(ID_PREFIX) and context.clusters and key not in context.clusters:
-        yield SettingProblem(table, "the context does not include this cluster", "add it to clusters")
+        yield SettingProblem(
+            table,
+            "the context does not include this cluster",
+            config_set({"clusters": key}, add=True, context=context.name),
+        )
     creates_cluster = _creates_clusters(context) and not key.startswith(ID_PREFIX)
     for problem in _passwords_and_ca(entry, creates_cluster=creates_cluster):
         yield problem._replace(key=f"{table}.{problem.key}")
@@ -100,7 +107,7 @@ def _cluster(key: str, entry: ClusterEntry, context: Context) -> Iterator[Settin
 
 def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
     if context.region is not None and not context.endpoint_url and not _REGION.fullmatch(context.region):
-        yield SettingProblem("region", f"{context.region!r} is not an AWS region", 'region = "eu-central-1"')
+        yield SettingProblem("region", f"{context.region!r} is not an AWS region", "write it like eu-central-1")
     if context.profile is not None and context.kind is ContextKind.AWS:
         yield from _profile(context.profile, environ)
     for account, entry in context.accounts.items():
@@ -118,7 +125,7 @@ def _aws(context: Context, environ: Mapping[str, str]) -> Iterator[SettingProble
         if context.region and not zone.startswith(context.region):
             yield SettingProblem(f"subnets.{zone}", f"this AZ is not in {context.region}", f"{context.region}a")
         if not re.fullmatch(r"subnet-[0-9a-f]+", subnet):
-            yield SettingProblem(f"subnets.{zone}", f"{subnet!r} is not a subnet ID", f'{zone} = "subnet-…"')
+            yield SettingProblem(f"subnets.{zone}", f"{subnet!r} is not a subnet ID", "write it like subnet-0a1b2c3d")
 
 
 def _endpoint(url: str, *, emulator: bool) -> Iterator[SettingProblem]:
@@ -128,7 +135,7 @@ def _endpoint(url: str, *, emulator: bool) -> Iterator[SettingProblem]:
         yield SettingProblem("endpoint_url", error.why, error.hint)
         return
     if is_local and not emulator:
-        yield SettingProblem("endpoint_url", "only the lab may use localhost", "use --lab, or add emulator = true")
+        yield SettingProblem("endpoint_url", "only the lab may use localhost", "use --lab, or set emulator to true")
     if emulator and not is_local:
         yield SettingProblem("endpoint_url", "emulator = true needs an endpoint on localhost", NAME_EMULATOR)
 
@@ -138,20 +145,19 @@ def _profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingProblem]:
     try:
         known = aws_profiles(environ)
     except UsageError as error:
-        yield SettingProblem("profile", str(error), error.hint)
+        yield SettingProblem("profile", str(error), error.hint, is_outside=True)
         return
     if name not in known:
         hint = nearest(name, known) or f"aws configure --profile {shell_word(name)}"
-        yield SettingProblem("profile", f"there is no AWS profile {name!r}", hint)
+        yield SettingProblem("profile", f"there is no AWS profile {name!r}", hint, is_outside=True)
 
 
 def _file(key: str, path: Path) -> Iterator[SettingProblem]:
     if not path.is_file():
-        yield SettingProblem(
-            key, f"there is no file {path}", "correct the path; relative paths start from this file's folder"
-        )
+        fix = "correct the path; relative paths start from this file's folder"
+        yield SettingProblem(key, f"there is no file {path}", fix, is_outside=True)
     elif not os.access(path, os.R_OK):
-        yield SettingProblem(key, f"{path} cannot be read", f"ls -l {shell_word(path)}")
+        yield SettingProblem(key, f"{path} cannot be read", f"ls -l {shell_word(path)}", is_outside=True)
 
 
 def _certificate(key: str, path: Path) -> Iterator[SettingProblem]:
@@ -182,9 +188,9 @@ def _source(key: str, source: Source | None) -> Iterator[SettingProblem]:
         try:
             read_secret(source, lambda: Secret(""))
         except HsmctlError as error:
-            yield SettingProblem(key, str(error), error.hint)
+            yield SettingProblem(key, str(error), error.hint, is_outside=True)
     if source is not None and source.kind is SourceKind.COMMAND and shutil.which(source.where[0]) is None:
-        yield SettingProblem(key, f"there is no program {source.where[0]}", "correct the command")
+        yield SettingProblem(key, f"there is no program {source.where[0]}", "correct the command", is_outside=True)
     if source is not None and source.in_aws and (why := name_problem(source)):
         yield SettingProblem(key, why, "correct the name")
 
@@ -192,13 +198,17 @@ def _source(key: str, source: Source | None) -> Iterator[SettingProblem]:
 def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
     if token.host and token.host not in hosts:
         yield SettingProblem(
-            "host", f"no client is named {token.host!r}", nearest(token.host, hosts) or "add it to clients"
+            "host",
+            f"no client is named {token.host!r}",
+            nearest(token.host, hosts) or set_client(token.host, host=HOST),
         )
     if not token.host:
         yield from _library(Path(token.module))
         for name, value in token.environment.items():
             if value.startswith("/") and not Path(value).exists():
-                yield SettingProblem(f"environment.{name}", f"there is no file {value}", "correct the path")
+                yield SettingProblem(
+                    f"environment.{name}", f"there is no file {value}", "correct the path", is_outside=True
+                )
     if token.user and not token.cluster and not re.search("cloudhsm|softhsm", token.module, re.IGNORECASE):
         why = f"only CloudHSM has users; this library would get the PIN {token.user}:PIN"
         yield SettingProblem("user", why, "remove user, or set cluster if the library is CloudHSM's")
@@ -212,14 +222,14 @@ def _token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingProblem]:
 def _client(client: ClientEntry) -> Iterator[SettingProblem]:
     if client.source and not _is_source(client.source):
         why = f"{client.source!r} is not an instance, network interface, security group, subnet, address or prefix"
-        yield SettingProblem("source", why, 'for example source = "10.0.1.7"')
+        yield SettingProblem("source", why, "write it like i-0a1b2c3d4e5f60718 or 10.0.1.7")
     if client.exec and shutil.which(client.exec[0]) is None:
-        yield SettingProblem("exec", f"there is no program {client.exec[0]}", "correct the command")
+        yield SettingProblem("exec", f"there is no program {client.exec[0]}", "correct the command", is_outside=True)
     if PLACEHOLDER in client.host:
-        fix = "give each host an entry, and list it under clients in its cluster's table"
+        fix = "give each host an entry, and list it under clients in its cluster's section"
         yield SettingProblem("host", f"{PLACEHOLDER} is replaced only in passwords and customer_ca", fix)
     if re.search(r"\s", client.host):
-        yield SettingProblem("host", f"{client.host!r} contains whitespace", 'host = "app1.internal"')
+        yield SettingProblem("host", f"{client.host!r} contains whitespace", "write it like app1.internal")
 
 
 def _is_source(text: str) -> bool:

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import json
-import shlex
-
 from hsmctl.base.settings import Context
-from hsmctl.base.settings.hints import ADD_CLIENT, toml_hint
+from hsmctl.base.settings.hints import HOST, INSTANCE, NAME, set_client
 
 
 def has_client_host(context: Context) -> bool:
@@ -16,16 +13,8 @@ def has_client_host(context: Context) -> bool:
 
 def client_hint(context: Context, key: str) -> str:
     """How to set `host` or `source`, which none of the context's clients has."""
+    setting = {key: HOST if key == "host" else INSTANCE}
     if context.clients:
         name = context.clients[0].name
-        return toml_hint(f"add {key} to the entry of {name}", f"name = {json.dumps(name)}", key, table="clients")
-    hint = ADD_CLIENT
-    if key != "host":
-        hint = toml_hint("add a client", "name", key, table="clients")
-    if context.name:
-        return hint
-    command = ["hsmctl", "config", "init"]
-    for option, value in (("--profile", context.profile), ("--region", context.region)):
-        if value:
-            command += [option, value]
-    return f"save a context ({shlex.join(command)}), then {hint}"
+        return f"give {name} a {key}: " + set_client(name, **setting)
+    return "add a client host: " + set_client(NAME, **setting)

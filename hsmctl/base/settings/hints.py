@@ -1,129 +1,131 @@
-"""Hints that show the TOML to write into the configuration file.
-
-A hint is one line, so that it fits into tables and JSON; `hint_lines` lays it out as TOML that can be copied.
-"""
+"""Hints about the configuration: each is a command of `hsmctl config`."""
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Mapping
+from dataclasses import dataclass
 
-EXAMPLES: Mapping[str, Mapping[str, str]] = {
-    "context": {
-        "kind": '"aws"',
-        "emulator": "true",
-        "profile": '"prod"',
-        "region": '"eu-central-1"',
-        "endpoint_url": '"https://cloudhsmv2.eu-central-1.amazonaws.com"',
-        "account_id": '"111122223333"',
-        "accounts": '{ 444455556666 = { role = "hsmctl-network" } }',
-        "clusters": '["cluster-a2b3c4d5e6f"]',
-        "user": '"app"',
-        "password": '{ secretsmanager = "hsm/app" }',
-        "passwords": '{ admin = { secretsmanager = "hsm/admin" } }',
-        "crypto_users": '["app_pay"]',
-        "customer_ca": '"customerCA.crt"',
-        "hardware_roots": '["aws-root.crt", "manufacturer-root.crt"]',
-        "subnets": '{ eu-central-1a = "subnet-0a1b2c3d" }',
-        "ssh_config": '"~/.ssh/config"',
-        "deep_allow": '["app-*"]',
-        "canary": "true",
-        "managed_by": '"terraform"',
-        "state": '"s3://my-bucket/hsmctl"',
-        "update_clients": "true",
-        "protect": "true",
-        "read_only": "true",
-        "price_per_hour": "1.60",
-    },
-    "tokens": {
-        "name": '"cloudhsm"',
-        "module": '"/opt/cloudhsm/lib/libcloudhsm_pkcs11.so"',
-        "label": '"hsm1"',
-        "serial": '"0123456789abcdef"',
-        "slot": "0",
-        "environment": '{ SOFTHSM2_CONF = "/etc/softhsm2.conf" }',
-        "init_parameters": "\"configdir='sql:/etc/pki/nssdb'\"",
-        "host": '"app1"',
-        "cluster": '"cluster-a2b3c4d5e6f"',
-        "site": '"Frankfurt"',
-        "user": '"app"',
-        "password": '{ secretsmanager = "hsm/app" }',
-    },
-    "clients": {
-        "name": '"app1"',
-        "host": '"app1.internal"',
-        "exec": '["kubectl", "exec", "-i", "POD", "--"]',
-        "user": '"ec2-user"',
-        "port": "22",
-        "source": '"i-0a1b2c3d4e5f60718"',
-        "cli": '"/opt/cloudhsm/bin/cloudhsm-cli"',
-        "config_folder": '"/opt/cloudhsm/etc"',
-        "python": '"/usr/bin/python3.11"',
-        "sudo": "true",
-    },
-    "cluster": {
-        "user": '"app"',
-        "password": '{ secretsmanager = "hsm/orders/app" }',
-        "passwords": '{ admin = { secretsmanager = "hsm/orders/admin" } }',
-        "crypto_users": '["app_pay"]',
-        "customer_ca": '"ordersCA.crt"',
-        "clients": '["app1"]',
-    },
-    "waivers": {"rule": '"NW-01"', "reason": '"ticket 4711"', "until": "2027-03-31", "about": '"cluster-*"'},
-    "ui": {"theme": '"hsmctl-contrast"', "keys": '{ refresh = "f5" }'},
+from hsmctl.base.command import Blank, Command
+from hsmctl.base.settings.keys import MAP_VALUES, MEMBER_KEYS, Key, Kind
+
+NAME = Blank("NAME")
+NAMES = Blank("NAME,NAME")
+USER = Blank("USER")
+HOST = Blank("HOST")
+FILE = Blank("FILE")
+NUMBER = Blank("NUMBER")
+INSTANCE = Blank("INSTANCE")
+CLUSTER_ID = Blank("CLUSTER_ID")
+PASSWORD_SOURCE = Blank("secretsmanager:NAME")
+STATE_URL = Blank("s3://BUCKET/PREFIX")
+_EXAMPLES: Mapping[Kind, str] = {
+    Kind.TEXT: Blank("TEXT"),
+    Kind.TEXTS: NAMES,
+    Kind.COMMAND: Blank("COMMAND"),
+    Kind.FLAG: "true",
+    Kind.PORT: NUMBER,
+    Kind.SLOT: NUMBER,
+    Kind.PRICE: NUMBER,
+    Kind.DATE: Blank("YYYY-MM-DD"),
+    Kind.ACCOUNT_ID: NUMBER,
+    Kind.STATE_URL: STATE_URL,
+    Kind.CONTEXT_KIND: "aws",
+    Kind.PATH: FILE,
+    Kind.PATHS: Blank("FILE,FILE"),
+    Kind.LIBRARY: FILE,
+    Kind.SOURCE: PASSWORD_SOURCE,
 }
-"""An example value of every key, by its table."""
-ENTRIES: Mapping[str, tuple[str, ...]] = {
-    "tokens": ("name", "module", "cluster", "user", "password"),
-    "clients": ("name", "host"),
-    "waivers": ("rule", "reason", "until"),
-}
-"""The lists of tables of a context, each with the usual keys of an entry."""
-
-_ANY = "NAME"
-_HINT = re.compile(r"(.*)under (\[\[?(?:context\..+?|ui)\]\]?) write (.+)")
-_NEXT_SETTING = re.compile(r" and (?=[\w.-]+ = )")
+BLANKS = frozenset(
+    {NAME, USER, HOST, INSTANCE, CLUSTER_ID, *(word for word in _EXAMPLES.values() if isinstance(word, Blank))}
+)
+"""The words that the operator is to replace; `config set` refuses them, so a pasted hint does no harm."""
 
 
-def toml_hint(says: str, *settings: str, table: str = "context", context: str = _ANY, cluster: str = "orders") -> str:
-    """A hint that ends with settings of a table: whole lines, or keys, which get their example values.
+def config_set(settings: Mapping[str, str], *, add: bool = False, like: str = "", context: str = "") -> Command:
+    """The command that makes these settings: dotted keys with their values as they are typed.
 
-    Without settings it shows a new entry of a list of tables.
+    With `add`, lists are extended. A new section of a cluster starts as a copy of the one that `like` names.
     """
-    name = toml_key(context)
-    heads = {"context": f"[context.{name}]", "cluster": f"[context.{name}.cluster.{toml_key(cluster)}]", "ui": "[ui]"}
-    head = heads.get(table, f"[[context.{name}.{table}]]")
-    examples = EXAMPLES[table]
-    lines = (f"{each} = {examples[each]}" if each in examples else each for each in settings or ENTRIES[table])
-    return says + f": under {head} write {' and '.join(lines)}"
+    words = [word for setting in settings.items() for word in setting]
+    return Command("config set", *words, cluster=None, options={"--add": add, "--like": like, "--context": context})
+
+
+def config_unset(*keys: str, context: str = "") -> Command:
+    """The command that removes these settings."""
+    return Command("config unset", *keys, cluster=None, options={"--context": context})
+
+
+def settings_of(member: str, /, **values: str) -> dict[str, str]:
+    """Settings of one client, token or cluster, such as `clients.app1`, under their dotted keys."""
+    return {f"{member}.{key}": value for key, value in values.items()}
+
+
+def set_client(name: str, /, **values: str) -> Command:
+    """The command that adds or changes a client host."""
+    return config_set(settings_of(f"clients.{name}", **values))
+
+
+def set_token(name: str, /, **values: str) -> Command:
+    """The command that adds or changes a token."""
+    return config_set(settings_of(f"tokens.{name}", **values))
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterSection:
+    """The settings of one cluster in a context."""
+
+    name: str
+    """The cluster's id or Name tag."""
+    like: str = ""
+    """The section that it starts as a copy of, if it is new."""
+
+    def settings(self, values: Mapping[str, str]) -> dict[str, str]:
+        """These settings of the cluster under their dotted keys."""
+        return settings_of(f"cluster.{self.name}", **values)
+
+    def command(self, values: Mapping[str, str], *, add: bool = False) -> Command:
+        """The command that makes them."""
+        return config_set(self.settings(values), add=add, like=self.like)
+
+
+def password_key(context_user: str, user: str) -> str:
+    """The key with the source of a user's password, in a context or a section whose crypto user is `context_user`."""
+    if user.lower() == context_user.lower():
+        return "password"
+    return f"passwords.{user}"
+
+
+def example_hint(key: Key, context: str) -> str:
+    """How to correct a key of the file whose value is missing or of the wrong kind."""
+    if key.kind in _EXAMPLES:
+        return config_set({str(key): _EXAMPLES[key.kind]}, context=context)
+    remove = config_unset(str(key), context=context)
+    if key.kind in MAP_VALUES:
+        return remove + ", then " + config_set({f"{key}.{NAME}": _EXAMPLES[MAP_VALUES[key.kind]]}, context=context)
+    if key.kind in MEMBER_KEYS or key.kind is Kind.MEMBER:
+        return remove + ", then add it again; see hsmctl config set --help"
+    return remove
 
 
 def access_hint(account: str) -> str:
     """The setting that lets hsmctl read the network of another account."""
-    says = f"give account {account} a role with the policy of `hsmctl iam policy network`, and name it"
-    return toml_hint(says, f'accounts.{account} = {{ role = "hsmctl-network" }}')
+    says = f"give account {account} a role with the policy of `hsmctl iam policy network`, and name it: "
+    return says + config_set({f"accounts.{account}.role": NAME})
 
 
-def hint_lines(hint: str, context: str = "") -> list[str]:
-    """The lines of a hint: its text, then any TOML with one setting on each line, for the context of this name."""
-    found = _HINT.fullmatch(hint)
-    if found is None:
-        return [hint]
-    head = found[2].replace(f"context.{_ANY}", f"context.{toml_key(context or _ANY)}")
-    return [found[1].rstrip(), *(f"  {line}" for line in (head, *_NEXT_SETTING.split(found[3])))]
+def allow_sudo(client: str) -> str:
+    """How to let hsmctl work as root on a client host."""
+    return f"allow sudo without a password on {client}, then run: " + set_client(client, sudo="true")
 
 
-def toml_key(name: str) -> str:
-    """The name as a key in TOML, quoted if necessary."""
-    if re.fullmatch(r"[\w-]+", name, re.ASCII):
-        return name
-    return json.dumps(name, ensure_ascii=False)
+def set_token_cluster(token: str = NAME) -> str:
+    """How to say which cluster a token is."""
+    return "name the token's cluster: " + set_token(token, cluster=CLUSTER_ID)
 
 
-ADD_CLIENT = toml_hint('add a client host (for this machine, only name = "local")', table="clients")
-ADD_CRYPTO_USER = toml_hint("add a crypto user to the context", "user", "password")
-ALLOW_SUDO = toml_hint("allow sudo without a password on this client, and say so in its entry", "sudo", table="clients")
-SET_CUSTOMER_CA = toml_hint("name the certificate of the customer CA", "customer_ca")
-SET_HARDWARE_ROOTS = toml_hint("give --aws-root FILE --manufacturer-root FILE, or name both files", "hardware_roots")
-SET_TOKEN_CLUSTER = toml_hint("name the cluster in the token's entry", "cluster", table="tokens")
+ADD_CLIENT = "add a client host: " + set_client(NAME, host=HOST)
+ADD_CRYPTO_USER = "add a crypto user to the context: " + config_set({"user": USER, "password": PASSWORD_SOURCE})
+SET_CUSTOMER_CA = "name the certificate of the customer CA: " + config_set({"customer_ca": FILE})
+SET_HARDWARE_ROOTS = "give --aws-root FILE --manufacturer-root FILE, or name both files: " + config_set(
+    {"hardware_roots": _EXAMPLES[Kind.PATHS]}
+)

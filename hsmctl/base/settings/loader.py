@@ -102,15 +102,16 @@ def read(path: Path) -> dict[str, Context]:
         Denied: the file cannot be read.
     """
     try:
-        return _contexts(path)
+        return contexts_in(config_text(path), path)
     except UsageError as error:
         file, _, key = error.what.partition(": ")
         line = line_of(key, key_lines(config_text(path))) if file == str(path) else None
         raise UsageError(f"{file}, line {line}: {key}" if line else error.what, error.why, error.hint) from error
 
 
-def _contexts(path: Path) -> dict[str, Context]:
-    document = _document(path)
+def contexts_in(text: str, path: Path) -> dict[str, Context]:
+    """The contexts of a file with this text; raises UsageError as `read` does, without the line."""
+    document = toml_document(text, str(path), Decimal)
     refuse_unknown(document, _TOP, f"{path}: ")
     tables = table(document.get("context", {}), f"{path}: context", path)
     found = {name: context_from(name, raw, path) for name, raw in tables.items()}
@@ -121,7 +122,7 @@ def _contexts(path: Path) -> dict[str, Context]:
             f"{path}: default_context", "the lab cannot be the default context", "use --lab or HSMCTL_CONTEXT=lab"
         )
     if default is not None and not isinstance(default, str):
-        raise UsageError(f"{path}: default_context", "not a string", 'default_context = "prod"')
+        raise UsageError(f"{path}: default_context", "not a string", "hsmctl config use-context NAME")
     if default is not None and default not in found:
         raise UsageError(f"{path}: default_context", f"no context {default}", nearest(str(default), found))
     return found

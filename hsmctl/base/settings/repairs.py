@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hsmctl.base.errors import HsmctlError, NoCustomerCa
-from hsmctl.base.settings.hints import ADD_CRYPTO_USER, SET_CUSTOMER_CA, toml_hint
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER, PASSWORD_SOURCE, SET_CUSTOMER_CA, config_set
 
 
 def customer_ca_hint(error: HsmctlError) -> str:
@@ -16,5 +16,5 @@ def customer_ca_hint(error: HsmctlError) -> str:
 def stored_login_hint(*, has_user: bool) -> str:
     """What to do if there is no crypto user whose password can be read without a prompt."""
     if has_user:
-        return toml_hint("store the crypto user's password", "password")
+        return "say where the crypto user's password is stored: " + config_set({"password": PASSWORD_SOURCE})
     return ADD_CRYPTO_USER

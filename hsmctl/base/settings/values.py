@@ -1,7 +1,6 @@
 """Checks and converts the values of the configuration file.
 
-Contains the keys of contexts, tokens, clients and the terminal UI. Unknown keys are refused with the most similar known
-key, and every error names the file and the key.
+Unknown keys are refused with the most similar known key, and every error names the file and the key.
 """
 
 from __future__ import annotations
@@ -17,7 +16,20 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.secret import Source, SourceKind, parse_source
 from hsmctl.base.settings import EVERY_ACCOUNT, ContextKind
-from hsmctl.base.settings.hints import ADD_CLIENT, ENTRIES, toml_hint
+from hsmctl.base.settings.hints import example_hint
+from hsmctl.base.settings.keys import (
+    ACCOUNT_KEYS,
+    CLIENT_KEYS,
+    CLUSTER_KEYS,
+    CONTEXT_KEYS,
+    LAB_KEYS,
+    TOKEN_KEYS,
+    UI_KEYS,
+    WAIVER_KEYS,
+    Keys,
+    Kind,
+    parse_key,
+)
 
 if TYPE_CHECKING:
     from hsmctl.base.settings.entries import AccountEntry, ClientEntry, ClusterEntry, TokenEntry
@@ -30,19 +42,19 @@ _THIS_MACHINE = "local"
 
 def context_values(found: Mapping[str, object], what: str, path: Path, *, of_lab: bool) -> dict[str, Any]:
     """The values of the table of a context by key; the lab has additional keys."""
-    values = _values(found, _LAB_KEYS if of_lab else _KEYS, what, path)
+    values = _values(found, LAB_KEYS if of_lab else CONTEXT_KEYS, what, path)
     hosts = [client.name for client in values.get("clients", ())]
     for key, entry in values.get("cluster", {}).items():
         for host in entry.clients or ():
             if host not in hosts:
-                fix = nearest(host, hosts) or ADD_CLIENT
+                fix = nearest(host, hosts) or _example(f"{what}.clients.{host}.host")
                 raise UsageError(f"{what}.cluster.{key}.clients", f"no client is named {host!r}", fix)
     return values
 
 
 def ui_values(found: Mapping[str, object], what: str, path: Path) -> dict[str, Any]:
     """The values of the table of the terminal UI by key."""
-    return _values(found, _UI_KEYS, what, path)
+    return _values(found, UI_KEYS, what, path)
 
 
 def refuse_unknown(table: Iterable[str], known: Iterable[str], prefix: str) -> None:
@@ -70,26 +82,21 @@ def table(raw: object, what: str, _: Path) -> dict[str, object]:
 
 
 def _example(what: str) -> str:
-    """A hint with the TOML for the key of this full name, such as `FILE: context.prod.clients[0].port`."""
+    """How to correct the key of this full name, such as `FILE: context.prod.clients[0].port`."""
     name = re.split(r": (?=context\b|ui\b)", what, maxsplit=1)[-1]
-    says = "for example"
-    if found := re.fullmatch(r"ui(?:\.(theme|keys).*)?", name):
-        return toml_hint(says, found[1] or "theme", table="ui")
-    if found := re.fullmatch(rf"context\.(.+?)\.cluster\.(.+?)\.({'|'.join(_CLUSTER_KEYS)})\b.*", name):
-        return toml_hint(says, found[3], table="cluster", context=found[1], cluster=found[2])
-    if found := re.fullmatch(r"context\.(.+?)\.cluster(?:\..*)?", name):
-        return toml_hint(says, "password", table="cluster", context=found[1])
-    if found := re.fullmatch(rf"context\.(.+?)\.({'|'.join(ENTRIES)})(?:\[\d+\](?:\.(\w+).*)?)?", name):
-        return toml_hint(says, *filter(None, [found[3]]), table=found[2], context=found[1])
-    if found := re.fullmatch(rf"context\.(.+?)\.({'|'.join(_KEYS)})\b.*", name):
-        return toml_hint(says, found[2], context=found[1])
-    return toml_hint(says, "region", context=name.partition(".")[2] or "prod")
+    if not re.search(r"\.(clients|tokens|waivers)\[\d+\]$", name) or ".cluster." in name:
+        name = re.sub(r"\[\d+\]$", "", name)  # a list of values is set as a whole
+    if name.startswith("ui."):
+        return example_hint(parse_key(name), "")
+    if found := re.fullmatch(rf"context\.(.+?)\.((?:{'|'.join(CONTEXT_KEYS)})\b.*)", name):
+        return example_hint(parse_key(found[2]), found[1])
+    return "correct the file; see hsmctl help configuration"
 
 
 def _tokens(raw: object, what: str, path: Path) -> tuple[TokenEntry, ...]:
     from hsmctl.base.settings.entries import TokenEntry
 
-    rows = _entries(raw, what, path, _TOKEN_KEYS)
+    rows = _entries(raw, what, path, TOKEN_KEYS)
     _refuse_missing(rows, what, "name", "module")
     return tuple(TokenEntry(**row) for row in rows)
 
@@ -97,7 +104,7 @@ def _tokens(raw: object, what: str, path: Path) -> tuple[TokenEntry, ...]:
 def _clients(raw: object, what: str, path: Path) -> tuple[ClientEntry, ...]:
     from hsmctl.base.settings.entries import ClientEntry
 
-    rows = _entries(raw, what, path, _CLIENT_KEYS)
+    rows = _entries(raw, what, path, CLIENT_KEYS)
     _refuse_missing(rows, what, "name")
     for place, row in enumerate(rows):
         elsewhere = row.get("host") or row.get("exec") or row.get("source")
@@ -122,7 +129,7 @@ def _cluster_tables(raw: object, what: str, path: Path) -> Mapping[str, ClusterE
         where = f"{what}.{key}"
         if not key:
             raise UsageError(what, "a table has no cluster ID or name", _example(what))
-        entries[key] = ClusterEntry(**_values(table(entry, where, path), _CLUSTER_KEYS, where, path))
+        entries[key] = ClusterEntry(**_values(table(entry, where, path), CLUSTER_KEYS, where, path))
     return entries
 
 
@@ -134,7 +141,7 @@ def _accounts(raw: object, what: str, path: Path) -> Mapping[str, AccountEntry]:
         where = f"{what}.{account}"
         if account != EVERY_ACCOUNT:
             _account(account, where, path)
-        entry = AccountEntry(**_values(table(raw_entry, where, path), _ACCOUNT_KEYS, where, path))
+        entry = AccountEntry(**_values(table(raw_entry, where, path), ACCOUNT_KEYS, where, path))
         if why := _access_problem(account, entry):
             raise UsageError(where, why, _example(where))
         entries[account] = entry
@@ -157,12 +164,12 @@ def _waivers(raw: object, what: str, path: Path) -> tuple[Waiver, ...]:
     from hsmctl.base.waiver import Waiver
 
     places = [(f"{what}[{place}]", entry) for place, entry in enumerate(_list(raw, what))]
-    rows = [_values(table(entry, where, path), _WAIVER_KEYS, where, path) for where, entry in places]
+    rows = [_values(table(entry, where, path), WAIVER_KEYS, where, path) for where, entry in places]
     _refuse_missing(rows, what, "rule", "reason", "until")
     return tuple(Waiver(**row) for row in rows)
 
 
-def _entries(raw: object, what: str, path: Path, keys: Mapping[str, _Parser]) -> list[dict[str, Any]]:
+def _entries(raw: object, what: str, path: Path, keys: Keys) -> list[dict[str, Any]]:
     """The tables of a list; two tables cannot have the same name."""
     places = [(f"{what}[{place}]", entry) for place, entry in enumerate(_list(raw, what))]
     rows = [_values(table(entry, where, path), keys, where, path) for where, entry in places]
@@ -179,9 +186,9 @@ def _refuse_missing(rows: Iterable[Mapping[str, object]], what: str, *needed: st
                 raise UsageError(f"{what}[{place}].{key}", "missing", _example(f"{what}[{place}].{key}"))
 
 
-def _values(table: Mapping[str, object], keys: Mapping[str, _Parser], what: str, path: Path) -> dict[str, Any]:
+def _values(table: Mapping[str, object], keys: Keys, what: str, path: Path) -> dict[str, Any]:
     refuse_unknown(table, keys, f"{what}.")
-    return {key: keys[key](value, f"{what}.{key}", path) for key, value in table.items()}
+    return {key: PARSERS[keys[key]](value, f"{what}.{key}", path) for key, value in table.items()}
 
 
 def _list(raw: object, what: str) -> list[object]:
@@ -272,7 +279,10 @@ def _module(raw: object, what: str, path: Path) -> str:
 
 
 def _source(raw: object, what: str, path: Path) -> Source:
-    return parse_source(raw, what, path.parent)
+    try:
+        return parse_source(raw, what, path.parent)
+    except UsageError as error:
+        raise UsageError(what, error.why, _example(what) + f"; {error.hint}") from error
 
 
 def _sources(raw: object, what: str, path: Path) -> Mapping[str, Source]:
@@ -286,77 +296,28 @@ def _file_source(raw: object, what: str, path: Path) -> Source:
 _Parser = Callable[[object, str, Path], object]
 """Checks and converts a value; gets the full name of the key, for errors, and the path of the file."""
 
-_KEYS: Mapping[str, _Parser] = {
-    "kind": _kind,
-    "profile": _string,
-    "region": _string,
-    "endpoint_url": _string,
-    "emulator": _flag,
-    "account_id": _account,
-    "accounts": _accounts,
-    "clusters": _strings,
-    "user": _string,
-    "password": _source,
-    "passwords": _sources,
-    "crypto_users": _strings,
-    "customer_ca": _path,
-    "hardware_roots": _paths,
-    "subnets": _string_map,
-    "tokens": _tokens,
-    "clients": _clients,
-    "cluster": _cluster_tables,
-    "ssh_config": _path,
-    "deep_allow": _strings,
-    "canary": _flag,
-    "managed_by": _string,
-    "state": _state,
-    "update_clients": _flag,
-    "protect": _flag,
-    "read_only": _flag,
-    "price_per_hour": _price,
-    "waivers": _waivers,
+PARSERS: Mapping[Kind, _Parser] = {
+    Kind.TEXT: _string,
+    Kind.TEXTS: _strings,
+    Kind.TEXT_MAP: _string_map,
+    Kind.FLAG: _flag,
+    Kind.PORT: _port,
+    Kind.SLOT: _slot,
+    Kind.PRICE: _price,
+    Kind.DATE: _date,
+    Kind.ACCOUNT_ID: _account,
+    Kind.STATE_URL: _state,
+    Kind.CONTEXT_KIND: _kind,
+    Kind.PATH: _path,
+    Kind.PATHS: _paths,
+    Kind.LIBRARY: _module,
+    Kind.SOURCE: _source,
+    Kind.SOURCES: _sources,
+    Kind.SECRET_FILE: _file_source,
+    Kind.TOKENS: _tokens,
+    Kind.CLIENTS: _clients,
+    Kind.WAIVERS: _waivers,
+    Kind.CLUSTERS: _cluster_tables,
+    Kind.ACCOUNTS: _accounts,
+    Kind.COMMAND: _strings,
 }
-_LAB_KEYS: Mapping[str, _Parser] = {
-    **_KEYS,
-    "access_key_id": _string,
-    "secret_access_key_file": _file_source,
-    "closed_groups": _flag,
-    "workload": _flag,
-}
-_TOKEN_KEYS: Mapping[str, _Parser] = {
-    "name": _string,
-    "module": _module,
-    "label": _string,
-    "serial": _string,
-    "slot": _slot,
-    "environment": _string_map,
-    "init_parameters": _string,
-    "host": _string,
-    "cluster": _string,
-    "site": _string,
-    "user": _string,
-    "password": _source,
-}
-_CLIENT_KEYS: Mapping[str, _Parser] = {
-    "name": _string,
-    "host": _string,
-    "exec": _strings,
-    "user": _string,
-    "port": _port,
-    "source": _string,
-    "cli": _string,
-    "config_folder": _string,
-    "python": _string,
-    "sudo": _flag,
-}
-_CLUSTER_KEYS: Mapping[str, _Parser] = {
-    "user": _string,
-    "password": _source,
-    "passwords": _sources,
-    "crypto_users": _strings,
-    "customer_ca": _path,
-    "clients": _strings,
-}
-_ACCOUNT_KEYS: Mapping[str, _Parser] = {"profile": _string, "role": _string, "external_id": _string}
-_WAIVER_KEYS: Mapping[str, _Parser] = {"rule": _string, "reason": _string, "until": _date, "about": _string}
-_UI_KEYS: Mapping[str, _Parser] = {"theme": _string, "keys": _string_map}

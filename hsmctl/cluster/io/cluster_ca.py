@@ -58,7 +58,7 @@ class CustomerCas:
             raise NoCustomerCa(
                 "no customer CA",
                 "customer_ca is not set in the context",
-                f"give --ca FILE, or {SET_CUSTOMER_CA}",
+                "give --ca FILE, or " + SET_CUSTOMER_CA,
             )
         try:
             return in_issuing_order(read_certificates(ca_file))

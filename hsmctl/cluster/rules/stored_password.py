@@ -6,12 +6,12 @@ have the new one would lock the user.
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.base.command import Command
 from hsmctl.base.fix import Fix
+from hsmctl.base.settings.hints import config_set
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,9 +36,10 @@ class StoredPassword:
     user: str
     place: str = ""
     """In the form of --sink; empty for a prompt or a command."""
-    table: str = ""
-    """The table of the configuration that can name another place."""
     setting: str = ""
+    """The key of the configuration that can name another place."""
+    like: str = ""
+    """The section that the key's section starts as a copy of."""
     change: LastChange | None = None
 
     @property
@@ -70,13 +71,7 @@ class StoredPassword:
         if self.change and self.change.is_pending:
             return Fix(says=f"replace the password in {self.change.place} with the pending one beside it")
         if self.moved_to:
-            return Fix(says=f"in {self.table}, set {self.setting} = {_as_toml(self.moved_to)}")
+            return Fix(command=config_set({self.setting: self.moved_to}, like=self.like))
         if self.place:
             return Fix(says=f"store the current password of {self.user} in {self.place}")
         return Fix(says=f"enter the current password of {self.user} in the source that the context names")
-
-
-def _as_toml(place: str) -> str:
-    kind, _, where = place.partition(":")
-    value = where.split("/", 1) if kind == "keyring" else where
-    return f"{{ {kind} = {json.dumps(value, ensure_ascii=False)} }}"

@@ -111,7 +111,7 @@ class CliConsole:
                     f"{self.host}: {path}", why, "let the login read it, or remove it from the configuration"
                 )
         with closing(self._start("--version")) as terminal:
-            return read_version(terminal, time.monotonic() + CONNECT_SECONDS)
+            return read_version(terminal, time.monotonic() + CONNECT_SECONDS, self.host)
 
     def hsms(self) -> tuple[HsmInfo, ...]:
         """The HSMs that this host is connected to."""
@@ -260,7 +260,7 @@ class CliConsole:
         with ExitStack() as stack:
             terminal = self._start("interactive", *self._cluster_option)
             stack.callback(terminal.close)
-            conversation = CliDialog(terminal, self._clock, SECONDS)
+            conversation = CliDialog(terminal, self._clock, SECONDS, self.host)
             stack.callback(conversation.close)
             yield conversation
 

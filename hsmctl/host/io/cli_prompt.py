@@ -13,7 +13,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import FILE, NAME, set_client
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.cli_answers import LOG_START, CliAnswer, answer, cleaned, envelopes, without_log
 from hsmctl.host.io.terminal import Terminal
@@ -43,7 +43,7 @@ _END_BYTES = 4096
 class CliDialog:
     """One interactive session; not shared between threads."""
 
-    def __init__(self, terminal: Terminal, clock: Clock, seconds: float) -> None:
+    def __init__(self, terminal: Terminal, clock: Clock, seconds: float, client: str = NAME) -> None:
         """Wait for the first prompt. `seconds` is the time limit for each command.
 
         Raises:
@@ -51,6 +51,7 @@ class CliDialog:
             UsageError: the program ended because of its configuration.
         """
         self._terminal = terminal
+        self._client = client
         self._clock = clock
         self._seconds = seconds
         self._read(_START, self._deadline())
@@ -122,7 +123,7 @@ class CliDialog:
             raise Conflict(
                 "no cloudhsm-cli on this host",
                 text.strip(),
-                toml_hint("install it, or give its actual path in the client's entry", "cli", table="clients"),
+                "install it, or give its actual path: " + set_client(self._client, cli=FILE),
             )
         if _FORBIDDEN.search(without_log(text)):
             fix = "check its file mode, and that its file system is not mounted with noexec"

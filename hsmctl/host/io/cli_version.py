@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from hsmctl.base.errors import Conflict
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import FILE, NAME, set_client
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.cli_answers import cleaned
 from hsmctl.host.io.terminal import Terminal
@@ -15,7 +15,7 @@ _VERSION = re.compile(r"^(?:[\w -]*cloudhsm[\w -]* )?v?(\d+\.\d+\.\d+\S*)(?: .*)
 _MOST_BYTES = 64 * 1024
 
 
-def read_version(terminal: Terminal, deadline: float) -> str:
+def read_version(terminal: Terminal, deadline: float, client: str = NAME) -> str:
     """The release that the program in a terminal prints.
 
     Raises:
@@ -29,5 +29,5 @@ def read_version(terminal: Terminal, deadline: float) -> str:
     if versions := _VERSION.findall(text):
         return str(versions[-1])
     why = printable(" ".join(text.split())[-300:]) or "it printed nothing"
-    fix = toml_hint("install the build for this distribution, or add its path to the entry", "cli", table="clients")
+    fix = "install the build for this distribution, or give its path: " + set_client(client, cli=FILE)
     raise Conflict("cloudhsm-cli --version", why, fix)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import HOST, set_client
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.open_ssh import exec_hint, shared_connection
@@ -99,7 +99,7 @@ class HostConnections:
             if command := shared_connection(address, self._ssh_config, deadline):
                 return ExecHost(name, command, deadline)
             if isinstance(error, LoginRefused | NeedsOpenSsh):
-                raise type(error)(error.what, error.why, exec_hint(address, self._ssh_config)) from error
+                raise type(error)(error.what, error.why, exec_hint(name, address, self._ssh_config)) from error
             raise
         ssh_command = shlex.join(("ssh", *destination(address, self._ssh_config)))
         return SshHost(name, ssh_command, connection, partial(self._routes.connect, address))
@@ -108,7 +108,7 @@ class HostConnections:
 def unknown_client(name: str, known_names: Iterable[str]) -> Conflict:
     """The error for a name that no client has."""
     why = f"the context has: {', '.join(known_names) or 'none'}"
-    return Conflict(f"no client {name}", why, toml_hint("add it", f'name = "{name}"', "host", table="clients"))
+    return Conflict(f"no client {name}", why, "add it: " + set_client(name, host=HOST))
 
 
 class LocalHost:

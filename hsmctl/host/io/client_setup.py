@@ -24,7 +24,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings.entries import ClientEntry
-from hsmctl.base.settings.hints import ALLOW_SUDO
+from hsmctl.base.settings.hints import allow_sudo
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.context_clients import CONNECT_SECONDS, ContextClients
@@ -120,7 +120,7 @@ class HostClients:
                 ca_files={path: _read_or_empty(files, path) for path in _ca_files(components)},
                 time=_host_time(lines),
                 locked=locked,
-                unlock=sudo_fix(locked) if entry.sudo else ALLOW_SUDO,
+                unlock=sudo_fix(locked) if entry.sudo else allow_sudo(host),
                 missing=missing,
                 unreadable=unreadable,
             )
@@ -318,6 +318,8 @@ def _refused(entry: ClientEntry, what: str, stderr: str) -> HsmctlError:
     if stderr.startswith("sudo:"):
         return Denied(f"{host}: {what}", reason, sudo_fix(stderr))
     if "ermission denied" in stderr:
-        fix = "root is refused too: check noexec, read-only mounts and SELinux there" if entry.sudo else ALLOW_SUDO
+        fix = allow_sudo(host)
+        if entry.sudo:
+            fix = "root is refused too: check noexec, read-only mounts and SELinux there"
         return Denied(f"{host}: {what}", reason, fix)
     return Conflict(f"{host}: {what}", reason, "run it on that host to see more")

@@ -14,7 +14,7 @@ from hsmctl.agent import one_hsm
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
-from hsmctl.base.settings.hints import ALLOW_SUDO
+from hsmctl.base.settings.hints import allow_sudo
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_prompt import CliDialog
 from hsmctl.host.io.cli_session import CliSession
@@ -87,7 +87,7 @@ class IsolatedCli:
             if one_hsm.NO_NAMESPACES not in output:
                 raise
             if sudo or not entry.sudo:
-                fix = "choose another host with --client" if sudo else ALLOW_SUDO
+                fix = "choose another host with --client" if sudo else allow_sudo(entry.name)
                 why = output.partition(f"{one_hsm.NO_NAMESPACES}: ")[2]
                 raise Denied(f"{entry.name} does not allow Linux namespaces", why, fix) from error
         self._sudo = ("sudo", "-n", "--")

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 import subprocess
 import time
 from pathlib import Path
 
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import set_client
 from hsmctl.host.io.ssh_config import SshAddress, destination
 
 _NO_QUESTIONS = ("BatchMode=yes", "StrictHostKeyChecking=yes", "ControlMaster=no")
@@ -35,8 +34,8 @@ def shared_connection(address: SshAddress, config: Path | None, deadline: float)
     return ("ssh", "-T", *options, *words, "sh")
 
 
-def exec_hint(address: SshAddress, config: Path | None) -> str:
-    """How to log in with `ssh` once, and the `exec` line that uses that login."""
+def exec_hint(client: str, address: SshAddress, config: Path | None) -> str:
+    """How to log in with `ssh` once, and the `exec` setting that uses that login."""
     words = ("-S", _CONTROL_PATH, *destination(address, config))
-    says = f"if ssh can log in, run {shlex.join(('ssh', '-fNM', *words))} and replace this client's host with exec"
-    return toml_hint(says, f"exec = {json.dumps(['ssh', '-T', *words])}", table="clients")
+    says = f"if ssh can log in, run {shlex.join(('ssh', '-fNM', *words))}, then: "
+    return says + set_client(client, exec=shlex.join(("ssh", "-T", *words)))

@@ -15,7 +15,6 @@ from pathlib import PurePosixPath
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
 from hsmctl.base.findings import FindingLevel
-from hsmctl.base.settings.hints import ALLOW_SUDO
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.token.rules.replica import LIBRARY_FILE
@@ -121,7 +120,7 @@ class ClientState:
     """The host's clock."""
     locked: str = ""
     """Why hsmctl cannot change the client's files; empty if it can."""
-    unlock: str = ALLOW_SUDO
+    unlock: str = ""
     """The fix for `locked`."""
     missing: frozenset[str] = frozenset()
     """The client certificates and keys that a configuration names and that do not exist."""

@@ -15,7 +15,7 @@ from shlex import join, quote
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Denied
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import allow_sudo
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import CLI
 from hsmctl.integration.io.shell import COMMAND_SECONDS, HostShell
@@ -109,7 +109,7 @@ class ServiceHost:
     def check_root(self) -> None:
         """Raise Denied unless commands run as root."""
         if self._ask("id", 'echo "uid $(id -u)"')["uid"] != ["0"]:
-            hint = toml_hint("run a lab as root; for a client host, allow sudo in its entry", "sudo", table="clients")
+            hint = "run a lab as root; or " + allow_sudo(self.shell.host.name)
             if self.shell.sudo:
                 hint = "let sudo run this login's commands as root: see sudoers on the host"
             raise Denied(f"not root on {self.shell.host.name}", "service files are owned by root", hint)

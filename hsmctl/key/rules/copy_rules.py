@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Ok
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import set_token
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs, kind_of
 from hsmctl.key.rules.rights import restrictions_of
@@ -125,11 +125,8 @@ def check_direction(
             problem=f"cannot confirm the identity of {target.replica.name}",
             holds=bool(pinned),
             why=_identified_by(target, facts),
-            fix=toml_hint(
-                "if this is the right token, add its serial number to the configuration",
-                f'serial = "{facts.serial}"',
-                table="tokens",
-            ),
+            fix="if this is the right token, save its serial number: "
+            + set_token(target.replica.name, serial=facts.serial),
         ),
     )
 

@@ -160,7 +160,7 @@ def _lines(document: NetCollected, page: Page) -> Iterator[str]:
     if document.unreadable:
         yield ""
         yield from _holes(document, page)
-        yield from dict.fromkeys(f"  next: {access_hint(row.account)}" for row in document.unreadable if row.account)
+        yield from dict.fromkeys("  next: " + access_hint(row.account) for row in document.unreadable if row.account)
 
 
 def _holes(document: NetCollected, page: Page) -> list[str]:

@@ -12,7 +12,7 @@ from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import INSTANCE, NAME, set_client
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
@@ -218,7 +218,7 @@ def _lines(document: NetExposure, page: Page) -> Iterator[str]:
         yield from _table(document, page)
         yield ""
         yield from dict.fromkeys(f"  rules  {row.fix}" for row in document.sources)
-        yield "  " + toml_hint("register expected clients", "name", "source", table="clients")
+        yield "  register an expected client: " + set_client(NAME, source=INSTANCE)
     if document.unknown:
         yield ""
         yield from (f"{Mark.UNREADABLE.glyph} {gap.code}: {gap.sentence}" for gap in document.unknown)

@@ -15,7 +15,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings.entries import ClientEntry
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import INSTANCE, set_client
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
@@ -234,7 +234,7 @@ def _client(word: str, entries: Sequence[ClientEntry]) -> Client:
         raise UsageError(
             f"client {word}",
             "it has no source in the context: an instance, interface, security group, subnet or address",
-            toml_hint("add it to the client's entry", "source", table="clients"),
+            set_client(word, source=INSTANCE),
         )
     if entry:
         return named_client(entry.source, word)

@@ -15,7 +15,7 @@ from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings.clients import client_hint, has_client_host
-from hsmctl.base.settings.hints import ADD_CLIENT
+from hsmctl.base.settings.hints import ADD_CLIENT, HOST, set_client
 from hsmctl.base.text_format import counted
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
@@ -331,7 +331,11 @@ def _clients(session: Session, typed_clients: Sequence[str], cluster_id: str, *,
     names = tuple(dict.fromkeys(typed_clients))
     for name in names:
         if name not in registered_names:
-            raise Conflict(f"no client {name}", f"the context has {', '.join(registered_names) or 'none'}", ADD_CLIENT)
+            raise Conflict(
+                f"no client {name}",
+                f"the context has {', '.join(registered_names) or 'none'}",
+                "add it: " + set_client(name, host=HOST),
+            )
     if local:
         return (LOCAL, *names)
     names = names or tuple(registered_names)
@@ -341,7 +345,7 @@ def _clients(session: Session, typed_clients: Sequence[str], cluster_id: str, *,
             why += f" for {cluster_id}"
         context = session.connection.context
         fix = ADD_CLIENT if has_client_host(context) else client_hint(context, "host")
-        raise Conflict("no client host", why, f"--local, or {fix}")
+        raise Conflict("no client host", why, "--local, or " + fix)
     return names
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import HOST, set_client
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, unread
@@ -103,7 +103,7 @@ def _gap(topic: str, client: ClientFacts) -> RecoveryFinding | None:
             topic,
             UNKNOWN,
             "could not read its configuration",
-            toml_hint("add its SSH host to its entry", "host", table="clients"),
+            "give its SSH host: " + set_client(client.name, host=HOST),
         )
     if isinstance(client.state, Failed):
         return unread(topic, client.state)

@@ -9,7 +9,7 @@ from datetime import datetime
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import INSTANCE, NAME, set_client
 from hsmctl.base.text_format import age, counted, some
 from hsmctl.cluster.rules.past_drills import PastDrill, failure_of
 from hsmctl.cluster.rules.safety_checks import existing_hsms
@@ -119,7 +119,7 @@ def of_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> Rec
     clone = region.clone
     topic = "client hosts"
     what = f"in {region.name}"
-    fix = toml_hint(f"add a client in {region.name}", "name", "source", table="clients")
+    fix = f"add a client in {region.name}: " + set_client(NAME, source=INSTANCE)
     if clone and clone.active_hsms:
         what = f"configured for {clone.cluster_id}"
         fix = f"hsmctl --region {region.name} client configure HOST --cluster {clone.cluster_id}"

@@ -29,7 +29,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.cluster.cluster_table import unmatched_tables
+from hsmctl.cluster.cluster_section import unmatched_sections
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.connection import Connection
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
@@ -652,7 +652,7 @@ def noun(
         shown = replace(shown, says=f"No clusters found in {locations}")
     warnings: tuple[str, ...] = ()
     if not contexts:
-        warnings = unmatched_tables(session.connection.context, session.connection.account.listed_so_far())
+        warnings = unmatched_sections(session.connection.context, session.connection.account.listed_so_far())
     code = session.show(VIEW, shown, region=",".join(names), warnings=warnings, code=shown.exit)
     if shown.clusters and not contexts:
         _advise_client_host(session)
@@ -662,7 +662,7 @@ def noun(
 def _advise_client_host(session: Session) -> None:
     context = session.connection.context
     if not (has_client_host(context) or context.conveniences.hsms_are_tokens):
-        session.out.advise(f"for --host, {client_hint(context, 'host')}")
+        session.out.advise("for --host, " + client_hint(context, "host"))
 
 
 def _risks(results: Sequence[RegionStatus]) -> str:

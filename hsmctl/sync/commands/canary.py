@@ -9,7 +9,7 @@ import click
 
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings.hints import toml_hint
+from hsmctl.base.settings.hints import config_set
 from hsmctl.base.text_format import counted
 from hsmctl.cli.key_tokens import key_replicas
 from hsmctl.cli.parameters import CLUSTER_NAME, crypto_user_option, timeout_option
@@ -55,7 +55,7 @@ def canary_sync(
     connection.break_glass = break_glass
     connection.check_may_write()
     if not (connection.context.canary or connection.context.conveniences.sample_keys):
-        raise Denied("sync canary", "the context does not allow test keys", toml_hint("allow them", "canary"))
+        raise Denied("sync canary", "the context does not allow test keys", config_set({"canary": "true"}))
     session.check_account(cluster)
     replicas = key_replicas(session, cluster, crypto_user)
     of_cluster = [replica for replica in replicas if replica.cluster_id == cluster] or replicas

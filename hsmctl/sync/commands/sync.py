@@ -16,7 +16,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, tim
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.cli.view import Check, Level, View
-from hsmctl.cluster.cluster_table import unmatched_tables
+from hsmctl.cluster.cluster_section import unmatched_sections
 from hsmctl.connection import is_stored
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
@@ -177,7 +177,7 @@ noun = Noun(
 
 def _show_evidence(session: Session, result: EvidenceResult, request: SyncRequest) -> int:
     connection = session.connection
-    warnings = unmatched_tables(connection.context, connection.account.listed_so_far())
+    warnings = unmatched_sections(connection.context, connection.account.listed_so_far())
     if error := result.not_read:
         warning = f"Could not read the HSMs individually, so this result is for the cluster as a whole. Cause: {error}"
         if error.hint:
@@ -201,11 +201,11 @@ def _advise_setting(session: Session, result: EvidenceResult) -> None:
     evidence = result.report.evidence
     if evidence.users is None:
         if not has_client_host(context):
-            session.out.advise(f"to check users too, {client_hint(context, 'host')}")
+            session.out.advise("to check users too, " + client_hint(context, "host"))
     elif EvidenceLevel.LOGIN in result.levels and not any(entry.user for entry in context.tokens):
         failed_without_terminal = EvidenceLevel.LOGIN in evidence.failures and not session.out.interactive
         if not (context.user and context.password) or (failed_without_terminal and not is_stored(context.password)):
-            session.out.advise(f"to check keys too, {stored_login_hint(has_user=bool(context.user))}")
+            session.out.advise("to check keys too, " + stored_login_hint(has_user=bool(context.user)))
 
 
 def _show_comparison(session: Session, result: ComparisonResult, request: SyncRequest) -> int:

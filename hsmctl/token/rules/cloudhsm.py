@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.settings.hints import SET_TOKEN_CLUSTER
+from hsmctl.base.settings.hints import set_token_cluster
 from hsmctl.token.rules.key import CLASSES, CURVES, KEY_TYPES, LONGEST_LABEL, SIZES, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_purpose import HALVES, USES, possible_uses
@@ -101,7 +101,7 @@ class CloudHsm:
         if self.replica.cluster_id:
             return None
         why = f"on CloudHSM this requires cloudhsm-cli, and the token {self.replica.name} has no cluster setting"
-        return Limit(why, f"add a client host, and {SET_TOKEN_CLUSTER}")
+        return Limit(why, "add a client host, and " + set_token_cluster(self.replica.name))
 
     def _size(self, key_type: str, bits: int | None) -> Limit | None:
         if bits and key_type == "RSA" and str(bits) not in SIZES[KeyKind.RSA]:

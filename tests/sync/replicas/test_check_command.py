@@ -174,7 +174,7 @@ def test_outside_the_lab_keys_are_used_only_by_permission_and_on_demand() -> Non
     world = World()
     denied = hsmctl(world, "sync", "check", "--deep", "--yes", context=onprem())
     assert denied.code == ExitCode.DENIED
-    assert "[context.onprem]\n  deep_allow = " in denied.err
+    assert "hsmctl config set deep_allow " in denied.err
     asked = hsmctl(world, "sync", "check", "--deep", context=onprem("db-kek-00[01]", "app-*"))
     assert asked.code == ExitCode.USAGE
     assert "each key named db-kek-00[01], app-* once on every HSM or token; HSMs log each use" in asked.err

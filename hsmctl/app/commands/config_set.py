@@ -1,0 +1,188 @@
+"""`config set` and `config unset`: change settings without opening the file."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+import click
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.settings import Flags, Ui
+from hsmctl.base.settings.keys import UI, parse_key
+from hsmctl.base.settings.loader import LAB, chosen, config_path, folders, load_lab_context
+from hsmctl.cli.parameters import Rare
+from hsmctl.cli.session import Session
+from hsmctl.cli.verb import verb
+from hsmctl.cli.view import Page, View
+
+if TYPE_CHECKING:
+    from hsmctl.base.settings.editor import ConfigFile
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConfigChanged:
+    """The keys that were changed; values are left out, because a command's arguments may be secret."""
+
+    path: str
+    context: str | None
+    """Null if only settings of the terminal UI were named."""
+    set: tuple[str, ...]
+    unset: tuple[str, ...]
+
+
+@verb(
+    "set",
+    "hsmctl -c prod config set user ops_cu password secretsmanager:hsm/ops_cu",
+    "hsmctl -c prod config set clients.app1.host app1.internal",
+    "hsmctl -c prod config set crypto_users billing passwords.billing file:billing.pin --add",
+    "hsmctl -c prod config set cluster.orders.customer_ca ordersCA.crt",
+)
+@click.argument("words", nargs=-1, required=True, metavar="KEY VALUE...")
+@click.option("--add", is_flag=True, help="Add the values to lists, instead of replacing the lists.")
+@click.option("--create", cls=Rare, is_flag=True, help="Create the context that --context names, if it is new.")
+@click.option(
+    "--like", cls=Rare, metavar="CLUSTER", default="", help="Start a cluster's new section as a copy of this one's."
+)
+def set_values(session: Session, words: tuple[str, ...], like: str, *, add: bool, create: bool) -> int:
+    """Change settings of the current context. A wrong key or value is refused, and nothing is changed.
+
+    `hsmctl help configuration` lists the keys. Those of a client, a token or a cluster are written
+    clients.NAME.KEY, tokens.NAME.KEY and cluster.NAME.KEY; a new NAME is added. Lists are separated by commas.
+
+    A password is given by its place: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER,
+    'command:PROGRAM ARGS', fd:N or prompt.
+    """
+    typed = _pairs(words)
+    with _editing(session, typed, may_create=True, create=create) as (file, context):
+        settings = {_own_key(key, context): value for key, value in typed.items()}
+        file.set(context, settings, add=add, like=like)
+        _check_user_names(settings)
+        _check_ui(settings)
+    changed = ConfigChanged(
+        path=str(file.path), context=context or None, set=tuple(settings), unset=tuple(file.removed)
+    )
+    return session.show_local(SET, changed, warnings=tuple(file.warnings))
+
+
+@verb("unset", "hsmctl -c prod config unset read_only", "hsmctl -c prod config unset user password")
+@click.argument("keys", nargs=-1, required=True, metavar="KEY...")
+def unset(session: Session, keys: tuple[str, ...]) -> int:
+    """Remove settings of the current context, or a whole client, token or section of a cluster."""
+    with _editing(session, keys) as (file, context):
+        for key in keys:
+            file.unset(context, _own_key(key, context))
+    changed = ConfigChanged(path=str(file.path), context=context or None, set=(), unset=tuple(file.removed))
+    return session.show_local(UNSET, changed, warnings=tuple(file.warnings))
+
+
+def first_context_name(flags: Flags) -> str:
+    """The typed name, else one after the profile."""
+    name = "-".join(re.findall(r"[A-Za-z0-9]+", flags.profile or ""))[:64]
+    if name in ("", LAB):
+        name = "default"
+    return flags.context or name
+
+
+def add_first_context(file: ConfigFile, name: str, flags: Flags) -> None:
+    """Add a default context for the typed profile and region. It is read-only, as hsmctl is without a context."""
+    file.add_context(name)
+    file.set_default(name)
+    settings = {"profile": flags.profile, "region": flags.region, "read_only": "true"}
+    file.set(name, {key: value for key, value in settings.items() if value})
+
+
+@contextmanager
+def _editing(
+    session: Session, keys: Iterable[str], *, may_create: bool = False, create: bool = False
+) -> Iterator[tuple[ConfigFile, str]]:
+    """The file and the name of the chosen context, which is not loaded, so that a wrong setting can be corrected."""
+    from hsmctl.base.settings.editor import editing
+
+    needs_context = any(parse_key(key).parts[0] != UI for key in keys)
+    context = (chosen(session.flags, session.environ) or "") if needs_context else ""
+    path = config_path(session.environ)
+    if context == LAB:
+        path = load_lab_context(folders(session.environ)).lab_home / "context.toml"
+    with editing(path, session.environ) as file:
+        if needs_context:
+            context = context or file.default_context
+            if may_create and not file.context_names:
+                context = context or first_context_name(session.flags)
+                add_first_context(file, context, session.flags)
+                file.warnings.append(f"created the read-only context {context}, which is the default")
+            elif not context:
+                raise UsageError(
+                    "no context selected", "settings belong to a context", "choose one with --context NAME"
+                )
+            elif create and context not in file.context_names:
+                file.add_context(context)
+        if context == LAB:
+            file.warnings.append("this lasts until the lab is started again")
+        yield file, context
+
+
+def _pairs(words: Sequence[str]) -> dict[str, str]:
+    """The values by key, from KEY VALUE or KEY=VALUE. An odd word is not repeated: it may be part of a password."""
+    pairs = {}
+    rest = list(words)
+    while rest:
+        key, has_value, value = rest.pop(0).partition("=")
+        if not (has_value or rest):
+            fix = "give KEY VALUE; quote a value with spaces, and separate a list with commas"
+            raise UsageError("config set", "the last key has no value", fix)
+        pairs[key] = value if has_value else rest.pop(0)
+    return pairs
+
+
+def _own_key(key: str, context: str) -> str:
+    """A key may be typed as `config check` prints it."""
+    return key.removeprefix(f"context.{context}.")
+
+
+def _check_user_names(settings: Mapping[str, str]) -> None:
+    from hsmctl.base.settings.typed import typed_value
+    from hsmctl.host.rules.user import check_name
+
+    for name, text in settings.items():
+        key = parse_key(name)
+        if key.parts[0] not in ("clients", "tokens") and key.parts[-1] in ("user", "crypto_users"):
+            value = typed_value(key, text)
+            for user in value if isinstance(value, list) else [value]:
+                try:
+                    check_name(str(user))
+                except UsageError as error:  # the value may be the whole PIN, USER:PASSWORD
+                    raise UsageError(name, error.why, "give only the user's name") from None
+
+
+def _check_ui(settings: Mapping[str, str]) -> None:
+    keys = {key.removeprefix("ui.keys."): value for key, value in settings.items() if key.startswith("ui.keys.")}
+    ui = Ui(theme=settings.get("ui.theme", ""), keys=keys)
+    if ui != Ui():
+        for _, error in import_module("hsmctl.screens").invalid_settings(ui):
+            raise error
+
+
+def _lines(changed: ConfigChanged, _: Page) -> Iterator[str]:
+    where = f"the context {changed.context}" if changed.context else changed.path
+    if changed.set:
+        yield f"{Mark.PROVED.glyph} Set {', '.join(changed.set)} in {where}"
+    if changed.unset:
+        yield f"{Mark.PROVED.glyph} Removed {', '.join(changed.unset)} from {where}"
+    if not (changed.set or changed.unset):
+        yield f"{Mark.PROVED.glyph} Nothing to remove from {where}"
+
+
+def _view(schema: str) -> View[ConfigChanged]:
+    return View(
+        schema=schema, document=ConfigChanged, lines=_lines, names=lambda changed: (*changed.set, *changed.unset)
+    )
+
+
+SET = _view("config.set@1")
+UNSET = _view("config.unset@1")

@@ -1,0 +1,386 @@
+"""The one way to change the configuration file.
+
+    with editing(path) as file:
+        file.set("prod", {"user": "app", "clients.app1.host": "app1.internal"})
+
+The file is written once, at the end, and only if hsmctl can load it. Comments, order, line ends, encoding, mode, owner
+and symbolic links stay. Writers wait for each other.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import stat
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from copy import deepcopy
+from decimal import Decimal
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from hsmctl.base.documents import toml_document
+from hsmctl.base.errors import Conflict, Denied, UsageError, explained
+from hsmctl.base.private_files import atomic_writer, private_folder
+from hsmctl.base.settings import Context
+from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.keys import NAMED_BY, UI, Key, Kind, dotted, parse_key
+from hsmctl.base.settings.loader import LAB, contexts_in
+from hsmctl.base.settings.toml_text import KeyPath, TomlText
+from hsmctl.base.settings.typed import typed_value, unknown_key
+from hsmctl.base.settings.values import PARSERS, nearest
+from hsmctl.base.text_file import decoded, encoding_of, read_bytes
+from hsmctl.base.text_format import shell_word
+
+_HEAD = "# The contexts of hsmctl. `hsmctl help configuration` lists all settings.\n"
+_REPLACES: Mapping[tuple[str, str], tuple[str, ...]] = {
+    ("clients", "exec"): ("host", "user", "port"),
+    ("clients", "host"): ("exec",),
+    ("accounts", "role"): ("profile",),
+    ("accounts", "profile"): ("role", "external_id"),
+}
+"""The keys that cannot stand beside a key."""
+
+
+class ConfigFile:
+    """The configuration while it is being changed. Every method raises UsageError for a wrong name or value."""
+
+    def __init__(self, path: Path, text: str) -> None:
+        self.path = path
+        self.warnings: list[str] = []
+        """What later commands will miss, such as a file that does not exist yet; complete after `editing`."""
+        self.removed: list[str] = []
+        """The keys that were removed, also those that another one has replaced."""
+        self._text = TomlText(text)
+        self._document = self._text.document()
+        """What the text must mean."""
+
+    @property
+    def text(self) -> str:
+        """The text with the changes so far."""
+        return self._text.text
+
+    @property
+    def context_names(self) -> tuple[str, ...]:
+        """The names of its contexts."""
+        contexts = self._document.get("context")
+        return tuple(contexts) if isinstance(contexts, dict) else ()
+
+    @property
+    def default_context(self) -> str:
+        """The name of the default context; empty if there is none."""
+        return str(self._document.get("default_context", ""))
+
+    def contexts(self) -> dict[str, Context]:
+        """The contexts with the changes so far."""
+        return contexts_in(decoded(self.text.encode(), str(self.path)), self.path)
+
+    def add_context(self, name: str, *, like: str = "") -> None:
+        """Add a context, as a copy of the one that `like` names."""
+        check_context_name(name)
+        if name in self.context_names:
+            raise UsageError(f"context {name}", "it exists", "choose another name")
+        if not self.text.strip():
+            self._text = TomlText(_HEAD)
+        self._add_table(("context", name), self._value(("context", like)) or {})
+
+    def add_comments(self, lines: str) -> None:
+        """Append lines that are comments."""
+        self._text.text += lines
+        self._check_meaning()
+
+    def set_default(self, name: str) -> None:
+        """Make a context the default one."""
+        if name == LAB:
+            why = "it is never implicit"
+            raise UsageError("the lab cannot be the default context", why, "export HSMCTL_CONTEXT=lab")
+        self._check_exists(name)
+        self._put(("default_context",), name)
+
+    def set(self, context: str, settings: Mapping[str, str], *, add: bool = False, like: str = "") -> None:
+        """Make settings, as `hints.config_set` takes them; a client, token or cluster that is new is added."""
+        for name, text in settings.items():
+            key = parse_key(name)
+            value = typed_value(key, text)
+            _check_value(key, value, self.path)
+            if len(key.parts) > 2 and key.parts[0] != UI:
+                self._add_member(context, key, like)
+            path = self._path_of(context, key)
+            if add and isinstance(value, list) and key.kind is not Kind.COMMAND:
+                value = list(dict.fromkeys((*self._list_in_force(context, path), *value)))
+            if key.kind is Kind.TEXT and path[-1] == "user" and f"{name.removesuffix('user')}password" not in settings:
+                self._warn_of_kept_password(path, str(value))
+            self._put(path, value)
+            for replaced in _REPLACES.get((str(key.parts[0]), str(key.parts[-1])), ()):
+                if self._value((*path[:-1], replaced)) is not None:
+                    self._remove((*path[:-1], replaced))
+                    self.removed.append(dotted((*key.parts[:-1], replaced)))
+
+    def unset(self, context: str, name: str) -> None:
+        """Remove a setting, or a whole client, token or cluster; also a key that hsmctl does not know."""
+        key = parse_key(name)
+        path = self._path_of(context, key)
+        removed_value = self._value(path)
+        if removed_value is None and key.kind is Kind.UNKNOWN:
+            raise unknown_key(key)
+        if key.kind is Kind.MEMBER or len(key.parts) > 2:
+            self._check_member(context, key, path)
+        if removed_value is None:
+            return
+        self._remove(path)
+        self.removed.append(str(key))
+        if key.parts[0] == "clients" and key.kind is Kind.MEMBER and isinstance(removed_value, dict):
+            self._remove_from_clusters(context, removed_value.get("name"))
+        for length in range(len(path) - 1, 2, -1):
+            if self._value(path[:length]) in ({}, []):
+                self._remove(path[:length])
+        if path[0] == "context" and context not in self._text.document().get("context", {}):
+            self._text.add_section(path[:2], {})  # its last dotted key is gone
+
+    def _warn_of_kept_password(self, path: KeyPath, user: str) -> None:
+        """Another user's password would count towards locking this one."""
+        former = self._value(path)
+        if former and str(former).lower() != user.lower() and self._value((*path[:-1], "password")):
+            self.warnings.append(f"password is still the one that {former} had; set it too unless it is that of {user}")
+
+    def _check_exists(self, context: str) -> None:
+        known = self.context_names
+        if context not in known:
+            why = f"contexts in {self.path}: {', '.join(known) or 'none'}"
+            raise UsageError(f"no context {context}", why, nearest(context, known) or "hsmctl config setup")
+
+    def _check_member(self, context: str, key: Key, path: KeyPath) -> None:
+        if key.parts[0] != UI and self._value(path[:4]) is None:
+            members = self._member_names(context, str(key.parts[0]))
+            why = f"{key.parts[0]} has only: {', '.join(members)}" if members else "the context has none"
+            raise UsageError(f"no {dotted(key.parts[:2])}", why, nearest(str(key.parts[1]), members))
+
+    def _member_names(self, context: str, group: str) -> list[str]:
+        members = self._value(("context", context, group))
+        if isinstance(members, list) and group in NAMED_BY:
+            return [str(member.get(NAMED_BY[group], "")) if isinstance(member, dict) else "" for member in members]
+        return list(members) if isinstance(members, dict) else []
+
+    def _path_of(self, context: str, key: Key) -> KeyPath:
+        """Where the key is, or would be: a named table of a list has a position, and user names have no case."""
+        if key.parts[0] == UI:
+            return key.parts
+        self._check_exists(context)
+        parts = list(key.parts)
+        if parts[0] in NAMED_BY and len(parts) > 1 and isinstance(parts[1], str):
+            names = self._member_names(context, str(parts[0]))
+            if names.count(parts[1]) > 1:
+                fix = f"choose one by its position, such as '{parts[0]}[{names.index(parts[1])}]'"
+                raise UsageError(str(key), f"several {parts[0]} have this name", fix)
+            parts[1] = names.index(parts[1]) if parts[1] in names else len(names)
+        if parts[-2:-1] == ["passwords"] and isinstance(users := self._value(("context", context, *parts[:-1])), dict):
+            parts[-1] = next((user for user in users if user.lower() == str(parts[-1]).lower()), parts[-1])
+        return ("context", context, *parts)
+
+    def _add_member(self, context: str, key: Key, like: str) -> None:
+        """Add the client, token, waiver or cluster that the key belongs to, unless it exists."""
+        group, name = key.parts[:2]
+        path = self._path_of(context, key)[:4]
+        if self._value(path) is not None:
+            return
+        if isinstance(name, int):
+            self._check_member(context, key, path)
+        elif group in NAMED_BY:
+            if self._value(path[:3]) == []:
+                self._remove(path[:3])
+            self._add_table(path, {NAMED_BY[str(group)]: name})
+        elif group == "cluster" and like:
+            self._check_member(context, Key((group, like), Kind.MEMBER), (*path[:3], like))
+            self._add_table(path, self._value((*path[:3], like)))
+        elif group == "cluster":
+            self._add_table(path, {})
+
+    def _list_in_force(self, context: str, path: KeyPath) -> list[object]:
+        """The list that is extended: a cluster without its own starts with what it has inherited."""
+        own = self._value(path)
+        if own is not None or path[2] != "cluster":
+            return own if isinstance(own, list) else []
+        if path[-1] != "clients":
+            return list(self._value(("context", context, path[-1])) or [])
+        assigned = [name for _, names in self._cluster_clients(context) for name in names]
+        return [name for name in self._member_names(context, "clients") if name not in assigned]
+
+    def _cluster_clients(self, context: str) -> Iterator[tuple[KeyPath, list[object]]]:
+        for cluster in self._member_names(context, "cluster"):
+            path = ("context", context, "cluster", cluster, "clients")
+            if isinstance(names := self._value(path), list):
+                yield path, names
+
+    def _remove_from_clusters(self, context: str, client: object) -> None:
+        for path, names in list(self._cluster_clients(context)):
+            self._put(path, [name for name in names if name != client])
+
+    def _value(self, path: KeyPath) -> Any:  # noqa: ANN401 - any value of TOML
+        """None if there is none."""
+        value: Any = self._document
+        for part in path:
+            is_in_table = isinstance(value, dict) and part in value
+            is_in_list = isinstance(value, list) and isinstance(part, int) and part < len(value)
+            if not (is_in_table or is_in_list):
+                return None
+            value = value[part]
+        return value
+
+    def _put(self, path: KeyPath, value: object) -> None:
+        current = self._value(path)
+        if current == value and type(current) is type(value):
+            return
+        if path[0] == UI and UI not in self._document:
+            self._add_table((UI,), {})
+        self._parent(path)[path[-1]] = deepcopy(value)
+        self._text.put(path, value)
+        self._check_meaning()
+
+    def _add_table(self, path: KeyPath, values: Mapping[str, object]) -> None:
+        parent = self._parent(path)
+        if isinstance(parent, list):
+            parent.append(deepcopy(values))
+        else:
+            parent[path[-1]] = deepcopy(values)
+        self._text.add_section(path, values)
+        self._check_meaning()
+
+    def _remove(self, path: KeyPath) -> None:
+        del self._parent(path)[path[-1]]
+        self._text.remove(path)
+        self._check_meaning()
+
+    def _parent(self, path: KeyPath) -> Any:  # noqa: ANN401 - a table or a list
+        """The table or list that holds the value, made if necessary; another value in its place is not replaced."""
+        parent: Any = self._document
+        for depth, (part, inner) in enumerate(pairwise(path), 1):
+            kind = list if isinstance(inner, int) else dict
+            parent = parent[part] if isinstance(part, int) else parent.setdefault(part, kind())
+            if not isinstance(parent, kind):
+                why = f"not a {'list' if kind is list else 'table'}"
+                raise UsageError(f"{self.path}: {dotted(path[:depth])}", why, "hsmctl config check")
+        return parent
+
+    def _check_meaning(self) -> None:
+        """A way of writing TOML that the change does not fit must not change any other setting."""
+        try:
+            is_right = _without_empty(self._text.document()) == _without_empty(self._document)
+        except ValueError:
+            is_right = False
+        if not is_right:
+            raise Conflict(str(self.path), "this change does not fit the way it is written", "make it in an editor")
+
+
+def check_context_name(name: str) -> None:
+    """Raise UsageError unless a new context can have this name."""
+    if name == LAB:
+        raise UsageError("The name lab is reserved for the lab", "", "choose another name")
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}", name):
+        raise UsageError("A context's name has letters, digits, - and _", "", "choose a name such as prod")
+
+
+@contextmanager
+def editing(path: Path, environ: Mapping[str, str] = os.environ) -> Iterator[ConfigFile]:
+    """Change the file, or create it. Other writers wait, so do nothing slow meanwhile.
+
+    Raises:
+        UsageError: the file is not TOML, or the changes make it invalid.
+        HsmctlError: it cannot be written.
+    """
+    target = Path(os.path.realpath(path))
+    if path.exists() and not path.is_file():
+        raise Conflict(str(path), "it is not a file that can be changed", "set HSMCTL_CONFIG to the file itself")
+    with _locked(path, target.parent):
+        data = _content(path, target)
+        toml_document(decoded(data, str(path)), str(path))
+        mark, encoding = encoding_of(data)
+        original = data[len(mark) :].decode(encoding)
+        file = ConfigFile(path, original)
+        yield file
+        if file.text != original:
+            file.warnings += _new_problems(ConfigFile(path, original), file, environ)
+            _replace(path, target, data, mark + file.text.encode(encoding))
+
+
+def _check_value(key: Key, value: object, path: Path) -> None:
+    if isinstance(value, float):
+        value = Decimal(str(value))  # as the loader reads it
+    try:
+        PARSERS[key.kind](value, str(key), path)
+    except UsageError as error:
+        raise UsageError(str(key), error.why, "see hsmctl help configuration") from error
+
+
+def _new_problems(before: ConfigFile, after: ConfigFile, environ: Mapping[str, str]) -> Iterator[str]:
+    """Warnings about what may yet appear. A file that was invalid can be corrected step by step.
+
+    Raises:
+        UsageError: a change has made a setting wrong.
+    """
+    try:
+        old_contexts = before.contexts()
+    except UsageError:
+        old_contexts = None
+    try:
+        contexts = after.contexts()
+    except UsageError as error:
+        if old_contexts is not None:
+            raise UsageError(error.what.removeprefix(f"{after.path}: "), error.why, error.hint) from error
+        yield f"the file still has an error: {error}"
+        return
+    for name, context in contexts.items():
+        old = (contexts if old_contexts is None else old_contexts).get(name)
+        if old == context:
+            continue
+        known = {problem.why for problem in problems(old, environ)} if old else set()
+        for problem in problems(context, environ):
+            if problem.why in known:
+                continue
+            if not (problem.is_note or problem.is_outside):
+                raise UsageError(problem.key, problem.why, problem.fix)
+            yield f"{problem.key}: {problem.why}"
+
+
+def _without_empty(value: object) -> object:
+    """A table without keys may or may not be written down."""
+    if isinstance(value, list):
+        return [_without_empty(element) for element in value]
+    if isinstance(value, dict):
+        pruned = {key: _without_empty(inner) for key, inner in value.items()}
+        return {key: inner for key, inner in pruned.items() if inner not in ({}, [])}
+    return value
+
+
+@contextmanager
+def _locked(path: Path, folder: Path) -> Iterator[None]:
+    """The folder is locked, because the file is replaced by a new one."""
+    with explained(path, "written"):
+        descriptor = os.open(private_folder(folder), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        with suppress(OSError):  # NFS locks no folders; `_replace` still notices another writer
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _content(path: Path, target: Path) -> bytes:
+    with explained(path, "read"):
+        return read_bytes(target) if os.path.lexists(target) else b""
+
+
+def _replace(path: Path, target: Path, old: bytes, new: bytes) -> None:
+    with explained(path, "written"):
+        status = target.stat() if target.exists() else None
+        mode = stat.S_IMODE(status.st_mode) if status else 0o600
+        if not mode & stat.S_IWUSR:
+            raise Denied(str(path), "the file is read-only", f"chmod u+w {shell_word(target)}")
+        with atomic_writer(target, mode) as stream:
+            if status:
+                with suppress(PermissionError):
+                    os.fchown(stream.fileno(), status.st_uid, status.st_gid)
+            stream.write(new)
+            if _content(path, target) != old:
+                raise Conflict(str(path), "another program has just changed it", "run the command again")

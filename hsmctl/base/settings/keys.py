@@ -1,0 +1,191 @@
+"""The keys of the configuration file, the kind of each one's value, and the dotted names of `config set`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+
+
+class Kind(Enum):
+    """What a key holds."""
+
+    TEXT = auto()
+    TEXTS = auto()
+    TEXT_MAP = auto()
+    COMMAND = auto()
+    FLAG = auto()
+    PORT = auto()
+    SLOT = auto()
+    PRICE = auto()
+    DATE = auto()
+    ACCOUNT_ID = auto()
+    STATE_URL = auto()
+    CONTEXT_KIND = auto()
+    PATH = auto()
+    PATHS = auto()
+    LIBRARY = auto()
+    SOURCE = auto()
+    SOURCES = auto()
+    SECRET_FILE = auto()
+    TOKENS = auto()
+    CLIENTS = auto()
+    WAIVERS = auto()
+    CLUSTERS = auto()
+    ACCOUNTS = auto()
+    MEMBER = auto()
+    """One token, client, waiver, cluster or account."""
+    UNKNOWN = auto()
+    """There is no such key."""
+
+
+Keys = Mapping[str, Kind]
+
+CONTEXT_KEYS: Keys = {
+    "kind": Kind.CONTEXT_KIND,
+    "profile": Kind.TEXT,
+    "region": Kind.TEXT,
+    "endpoint_url": Kind.TEXT,
+    "emulator": Kind.FLAG,
+    "account_id": Kind.ACCOUNT_ID,
+    "accounts": Kind.ACCOUNTS,
+    "clusters": Kind.TEXTS,
+    "user": Kind.TEXT,
+    "password": Kind.SOURCE,
+    "passwords": Kind.SOURCES,
+    "crypto_users": Kind.TEXTS,
+    "customer_ca": Kind.PATH,
+    "hardware_roots": Kind.PATHS,
+    "subnets": Kind.TEXT_MAP,
+    "tokens": Kind.TOKENS,
+    "clients": Kind.CLIENTS,
+    "cluster": Kind.CLUSTERS,
+    "ssh_config": Kind.PATH,
+    "deep_allow": Kind.TEXTS,
+    "canary": Kind.FLAG,
+    "managed_by": Kind.TEXT,
+    "state": Kind.STATE_URL,
+    "update_clients": Kind.FLAG,
+    "protect": Kind.FLAG,
+    "read_only": Kind.FLAG,
+    "price_per_hour": Kind.PRICE,
+    "waivers": Kind.WAIVERS,
+}
+LAB_KEYS: Keys = {
+    **CONTEXT_KEYS,
+    "access_key_id": Kind.TEXT,
+    "secret_access_key_file": Kind.SECRET_FILE,
+    "closed_groups": Kind.FLAG,
+    "workload": Kind.FLAG,
+}
+TOKEN_KEYS: Keys = {
+    "name": Kind.TEXT,
+    "module": Kind.LIBRARY,
+    "label": Kind.TEXT,
+    "serial": Kind.TEXT,
+    "slot": Kind.SLOT,
+    "environment": Kind.TEXT_MAP,
+    "init_parameters": Kind.TEXT,
+    "host": Kind.TEXT,
+    "cluster": Kind.TEXT,
+    "site": Kind.TEXT,
+    "user": Kind.TEXT,
+    "password": Kind.SOURCE,
+}
+CLIENT_KEYS: Keys = {
+    "name": Kind.TEXT,
+    "host": Kind.TEXT,
+    "exec": Kind.COMMAND,
+    "user": Kind.TEXT,
+    "port": Kind.PORT,
+    "source": Kind.TEXT,
+    "cli": Kind.TEXT,
+    "config_folder": Kind.TEXT,
+    "python": Kind.TEXT,
+    "sudo": Kind.FLAG,
+}
+CLUSTER_KEYS: Keys = {
+    "user": Kind.TEXT,
+    "password": Kind.SOURCE,
+    "passwords": Kind.SOURCES,
+    "crypto_users": Kind.TEXTS,
+    "customer_ca": Kind.PATH,
+    "clients": Kind.TEXTS,
+}
+ACCOUNT_KEYS: Keys = {"profile": Kind.TEXT, "role": Kind.TEXT, "external_id": Kind.TEXT}
+WAIVER_KEYS: Keys = {"rule": Kind.TEXT, "reason": Kind.TEXT, "until": Kind.DATE, "about": Kind.TEXT}
+UI_KEYS: Keys = {"theme": Kind.TEXT, "keys": Kind.TEXT_MAP}
+
+MEMBER_KEYS: Mapping[Kind, Keys] = {
+    Kind.TOKENS: TOKEN_KEYS,
+    Kind.CLIENTS: CLIENT_KEYS,
+    Kind.WAIVERS: WAIVER_KEYS,
+    Kind.CLUSTERS: CLUSTER_KEYS,
+    Kind.ACCOUNTS: ACCOUNT_KEYS,
+}
+MAP_VALUES: Mapping[Kind, Kind] = {Kind.TEXT_MAP: Kind.TEXT, Kind.SOURCES: Kind.SOURCE}
+NAMED_BY: Mapping[str, str] = {"tokens": "name", "clients": "name", "waivers": "rule"}
+"""The lists of tables, each with the key whose value stands for a table in a dotted name."""
+UI = "ui"
+
+
+@dataclass(frozen=True, slots=True)
+class Key:
+    """A setting of a context or of the terminal UI, such as `clients.app1.host`."""
+
+    parts: tuple[str | int, ...]
+    """A number is a position, as in `clients[0].host`."""
+    kind: Kind
+    siblings: tuple[str, ...] = ()
+    """The keys that exist in the place of an unknown one."""
+
+    def __str__(self) -> str:
+        return dotted(self.parts)
+
+    def below(self, *parts: str | int) -> Key:
+        """The key as seen from a table further up."""
+        return Key((*parts, *self.parts), self.kind, self.siblings)
+
+
+def dotted(parts: Iterable[str | int]) -> str:
+    """The name of a key with these parts."""
+    return "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in parts)[1:]
+
+
+def parse_key(text: str) -> Key:
+    """The key with this dotted name; the name of a client, token or cluster may itself contain dots."""
+    if text.startswith(f"{UI}."):
+        return _key_among(text.removeprefix(f"{UI}."), UI_KEYS).below(UI)
+    return _key_among(text, CONTEXT_KEYS)
+
+
+def _key_among(text: str, keys: Keys) -> Key:
+    if numbered := re.fullmatch(rf"({'|'.join(NAMED_BY)})\[([0-9]{{1,6}})\](?:\.(.+))?", text):
+        member_keys = MEMBER_KEYS[CONTEXT_KEYS[numbered[1]]]
+        inner = _key_among(numbered[3], member_keys) if numbered[3] else Key((), Kind.MEMBER)
+        return inner.below(numbered[1], int(numbered[2]))
+    head, _, rest = text.partition(".")
+    kind = keys.get(head, Kind.UNKNOWN)
+    if text in keys:
+        return Key((head,), kind)
+    if kind in MAP_VALUES and rest:
+        return Key((head, _unquoted(rest)), MAP_VALUES[kind])
+    if kind in MEMBER_KEYS and rest:
+        return _member_key(rest, MEMBER_KEYS[kind]).below(head)
+    return Key((text,), Kind.UNKNOWN, tuple(keys))
+
+
+def _member_key(text: str, keys: Keys) -> Key:
+    for dot in re.finditer(r"(?<=.)\.", text):
+        key = _key_among(text[dot.end() :], keys)
+        if key.kind is not Kind.UNKNOWN:
+            return key.below(_unquoted(text[: dot.start()]))
+    return Key((_unquoted(text),), Kind.MEMBER, tuple(keys))
+
+
+def _unquoted(name: str) -> str:
+    """A name may be typed as TOML writes it."""
+    if len(name) > 2 and name[0] == name[-1] == '"':
+        return name[1:-1]
+    return name

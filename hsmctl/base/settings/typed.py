@@ -1,0 +1,182 @@
+"""Converts a value as it is typed after `config set` into the value that the file holds."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Callable, Mapping
+from datetime import date
+from pathlib import Path
+from typing import Any
+
+from hsmctl.base.documents import toml_document
+from hsmctl.base.errors import UsageError
+from hsmctl.base.secret import EXACT_PREFIX, SOURCE_FORMS, Source, SourceKind, parse_source
+from hsmctl.base.settings.hints import BLANKS, config_unset
+from hsmctl.base.settings.keys import MAP_VALUES, MEMBER_KEYS, NAMED_BY, Key, Kind, parse_key
+from hsmctl.base.settings.values import nearest
+from hsmctl.base.text_file import lookalike
+
+_FLAGS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+
+
+def typed_value(key: Key, text: str) -> object:
+    """The value for the file. No error repeats the text, which could be a password.
+
+    Raises:
+        UsageError: the key takes no value, or not this one.
+    """
+    if key.kind not in _READERS:
+        raise unknown_key(key)
+    for word in (*key.parts, text):
+        if word in BLANKS:
+            raise UsageError(str(key), f"{word} is a placeholder", "replace it with your own value")
+    if not f"{key}{text}".isprintable():
+        odd = lookalike(f"{key}{text}") or "a control character"
+        raise UsageError(str(key), f"it contains {odd}", "type it again without that character")
+    if not text.strip() and key.kind not in (Kind.TEXTS, Kind.PATHS):
+        raise UsageError(str(key), "the value is empty", "to remove the setting: " + config_unset(str(key)))
+    try:
+        return _READERS[key.kind](text.strip())
+    except ValueError as error:
+        raise UsageError(str(key), *error.args) from None
+
+
+def typed_settings(values: Mapping[str, Any], above: str = "") -> dict[str, str]:
+    """Values as the file has them, as they would be typed: by dotted key. None is left out."""
+    settings: dict[str, str] = {}
+    for name, value in values.items():
+        key = f"{above}{name}"
+        kind = parse_key(key).kind
+        if key in NAMED_BY:
+            for member in value:
+                settings |= typed_settings(member, f"{key}.{member[NAMED_BY[key]]}.")
+        elif kind is Kind.SOURCE:
+            settings[key] = typed_source(parse_source(value, key, Path()))
+        elif isinstance(value, Mapping):
+            settings |= typed_settings(value, f"{key}.")
+        elif isinstance(value, list | bool):
+            settings[key] = json.dumps(value, ensure_ascii=False)
+        elif value is not None:
+            settings[key] = str(value)
+    return settings
+
+
+def typed_source(source: Source) -> str:
+    """A source as it is typed."""
+    if source.kind is SourceKind.PROMPT:
+        return source.kind
+    if source.kind is SourceKind.COMMAND:
+        return (EXACT_PREFIX if source.exact else "command:") + shlex.join(source.where)
+    return f"{source.kind}:{'/'.join(source.where)}"
+
+
+def unknown_key(key: Key) -> UsageError:
+    """The error for a key that does not exist, or that only has other keys below it."""
+    if key.kind in MAP_VALUES:
+        return UsageError(str(key), "it has a value for each name", f"write {key}.NAME")
+    if key.kind in MEMBER_KEYS:
+        keys = ", ".join(MEMBER_KEYS[key.kind])
+        return UsageError(str(key), "it has settings for each name", f"write {key}.NAME.KEY, with one of: {keys}")
+    last_word = str(key).rpartition(".")[2]
+    hint = nearest(last_word, key.siblings) or f"known keys there: {', '.join(key.siblings) or 'see config show'}"
+    return UsageError(str(key), "unknown key", hint)
+
+
+def _flag(text: str) -> bool:
+    if text.lower() not in _FLAGS:
+        raise ValueError("not true or false", "write true or false")
+    return _FLAGS[text.lower()]
+
+
+def _whole_number(text: str) -> int:
+    if not re.fullmatch(r"[0-9]{1,20}|0x[0-9a-fA-F]{1,16}", text):
+        raise ValueError("not a whole number", "write only digits")
+    return int(text, 16 if text.startswith("0x") else 10)
+
+
+def _price(text: str) -> float:
+    if not re.fullmatch(r"[0-9]{1,6}(\.[0-9]{1,6})?", text):
+        raise ValueError("not an amount in USD", "write it like 1.60")
+    return float(text)
+
+
+def _date(text: str) -> date:
+    try:
+        return date.fromisoformat(text)
+    except ValueError:
+        raise ValueError("not a date", "write it like 2027-03-31") from None
+
+
+def _texts(text: str) -> list[str]:
+    if text.startswith("["):
+        return _array(text)
+    return list(dict.fromkeys(word.strip() for word in text.split(",") if word.strip()))
+
+
+def _array(text: str) -> list[str]:
+    """A list as the file has it, for elements with commas."""
+    try:
+        elements = toml_document(f"list = {text}", "list")["list"]
+    except UsageError:
+        elements = None
+    if not isinstance(elements, list) or not all(isinstance(element, str) for element in elements):
+        raise ValueError("not a list", "separate the values with commas")
+    return elements
+
+
+def _command(text: str) -> list[str]:
+    if text.startswith("["):
+        return _array(text)
+    try:
+        return shlex.split(text)
+    except ValueError:
+        raise ValueError("a quote is not closed", "write the command as in a shell") from None
+
+
+def _path(text: str) -> str:
+    """A typed path starts at the current folder, but a relative one in the file would start at the file's."""
+    if text.startswith("~"):
+        return text
+    return str(Path(text).absolute())
+
+
+def _source(text: str) -> dict[str, object]:
+    kind, _, place = text.partition(":")
+    service, _, user = place.partition("/")
+    if text == SourceKind.PROMPT:
+        return {kind: True}
+    if place and kind in (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER):
+        return {kind: place}
+    if place and kind == SourceKind.FILE:
+        return {kind: _path(place)}
+    if place and kind == SourceKind.COMMAND:
+        return {kind: _command(place)}
+    if place and text.startswith(EXACT_PREFIX):
+        return {"command": _command(place), "exact": True}
+    if service and user and kind == SourceKind.KEYRING:
+        return {kind: [service, user]}
+    if place.isdecimal() and kind == SourceKind.FD:
+        return {kind: _whole_number(place)}
+    raise ValueError("it takes the place of a password, never the password", f"write {SOURCE_FORMS}")
+
+
+_READERS: Mapping[Kind, Callable[[str], object]] = {
+    Kind.TEXT: str,
+    Kind.ACCOUNT_ID: str,
+    Kind.STATE_URL: str,
+    Kind.CONTEXT_KIND: str,
+    Kind.TEXTS: _texts,
+    Kind.COMMAND: _command,
+    Kind.FLAG: _flag,
+    Kind.PORT: _whole_number,
+    Kind.SLOT: _whole_number,
+    Kind.PRICE: _price,
+    Kind.DATE: _date,
+    Kind.PATH: _path,
+    Kind.LIBRARY: _path,
+    Kind.PATHS: lambda text: [_path(word) for word in _texts(text)],
+    Kind.SOURCE: _source,
+}
+"""Each raises ValueError with the reason and the fix."""

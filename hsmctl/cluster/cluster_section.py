@@ -1,0 +1,52 @@
+"""Which section of the configuration a hint names for a setting of one cluster, and which apply to none."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.settings import Context
+from hsmctl.base.settings.clusters import ID_PREFIX
+from hsmctl.base.settings.hints import ClusterSection
+from hsmctl.base.text_format import some
+
+
+def new_section(context: Context, cluster: Cluster) -> ClusterSection:
+    """The section of a cluster that is being created: by name, unless only a section by id would apply."""
+    if not cluster.name or cluster.cluster_id in context.cluster:
+        return ClusterSection(cluster.cluster_id)
+    return ClusterSection(cluster.name)
+
+
+def own_section(context: Context, cluster: Cluster, list_clusters: Callable[[], Iterable[Cluster]]) -> ClusterSection:
+    """Where to write a setting so that it applies to this cluster alone, and the cluster keeps its other settings.
+
+    A section by id hides the section by name, and a section by name applies to every cluster with that name.
+    """
+    if not _uses_section_by_name(context, cluster):
+        return ClusterSection(cluster.cluster_id)
+    for other in list_clusters():
+        is_namesake = other.name == cluster.name and other.cluster_id != cluster.cluster_id
+        if is_namesake and other.state is not ClusterState.DELETED and _uses_section_by_name(context, other):
+            return ClusterSection(cluster.cluster_id, like=cluster.name)
+    return ClusterSection(cluster.name)
+
+
+def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> tuple[str, ...]:
+    """A warning for each section that names none of these clusters; None stands for clusters that were not listed."""
+    if clusters is None:
+        return ()
+    existing = [cluster for cluster in clusters if cluster.state is not ClusterState.DELETED]
+    keys = {key for cluster in existing for key in (cluster.cluster_id, cluster.name)}
+    names = some([cluster.name or cluster.cluster_id for cluster in existing]) or "none"
+    return tuple(
+        f"the section cluster.{key} matches no cluster here, so its settings were not used (clusters: {names})"
+        for key in context.cluster
+        if key not in keys
+    )
+
+
+def _uses_section_by_name(context: Context, cluster: Cluster) -> bool:
+    if cluster.cluster_id in context.cluster or cluster.name.startswith(ID_PREFIX):
+        return False
+    return cluster.name in context.cluster
