@@ -18,6 +18,7 @@ from hsmctl.access.password_change import PasswordChanges, log_out_advice, setti
 from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import Passwords
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, MfaInputs, RoleInputs, UserInputs
+from hsmctl.access.user_keys import add_key_checks
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, Partial, UsageError
@@ -46,6 +47,7 @@ from hsmctl.host.rules.user import (
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import Finding
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 
@@ -188,7 +190,10 @@ class UserAccounts(AdminPlans):
         user = self._find(cluster, access, name)
         steps = (*_delete_steps(access, user), _check_step(access, user.name, gone=True))
         effects = ChangeEffects(user=user.name, loses=user.name, service=QuorumTopic.USER)
-        return self._plan(cluster, access, f"delete user {user.name}", steps, effects)
+        plan = self._plan(cluster, access, f"delete user {user.name}", steps, effects)
+        if not user.may_own_keys:
+            return plan
+        return add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))
 
     def plan_password(self, cluster: Cluster, access: AdminAccess, name: str, sink: str = "") -> Plan:
         """Plan to set a password, which also unlocks the user: that of `sink`, else a new one in the context's place.

@@ -145,6 +145,19 @@ def has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
         return True
     if material.kind is MaterialKind.CHECK_VALUE:
         return from_hex(key.check_value) == material.digest
+    return _public_digest(key) == material.digest
+
+
+def token_fingerprint(key: ReportedKey) -> Material | None:
+    """The fingerprint that a token gives an RSA key or a public EC key; None for keys that have a check value only."""
+    if key.object_class == ObjectClass.PUBLIC and public_values(key):
+        return Material(MaterialKind.PUBLIC, _public_digest(key))
+    if key.key_type == "rsa" and public_values(key):
+        return Material(MaterialKind.MODULUS, _public_digest(key))
+    return None
+
+
+def _public_digest(key: ReportedKey) -> bytes:
     names = ("modulus", "public-exponent") if key.key_type == "rsa" else ("ec-point",)
     parts = filter(None, (from_hex(str(key.attributes.get(name, ""))) for name in names))
-    return hashlib.sha256(b"".join(map(usual_encoding, parts))).digest() == material.digest
+    return hashlib.sha256(b"".join(map(usual_encoding, parts))).digest()

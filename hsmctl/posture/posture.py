@@ -6,19 +6,18 @@ It changes nothing and uses no key. A source that fails makes its rules unknown 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
 from typing import Any
 
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.hints import set_token_cluster
-from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
@@ -27,10 +26,10 @@ from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.backup import shared_with
 from hsmctl.cluster.rules.past_drills import failure_of
-from hsmctl.connection import Service, is_stored
+from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.host.rules.user import HsmUser
-from hsmctl.key.keys import Keys
+from hsmctl.key.all_keys import AllKeyListings
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.lint import LintOptions, LintResult
 from hsmctl.net.collect import NetCollector
@@ -57,9 +56,11 @@ from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.key_scope import KeyScope
 
 _REGION_SECONDS = 15.0
-_KEY_SECONDS = 30.0
+_SHARE_FOR_KEYS = 0.9
+"""The part of the remaining time in which keys are listed, so that those listed by then are still judged."""
 _CLIENT_SECONDS = 20.0
 _SHARE_FOR_STATUS = 0.5
 """The part of the time limit for the status of the clusters, which comes first."""
@@ -93,6 +94,8 @@ class PostureReport:
     of_lab: bool
     users: Mapping[str, tuple[HsmUser, ...]]
     """The users of each cluster whose users were read."""
+    key_scopes: Mapping[str, KeyScope] = field(default_factory=dict)
+    """Whose keys were checked, for each cluster whose keys were listed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +132,11 @@ class PostureChecks(Service):
                 facts.cluster.cluster_id: users
                 for facts in about_clusters
                 if isinstance(facts.policies, Ok) and (users := facts.policies.value.evidence.users)
+            },
+            key_scopes={
+                facts.cluster.cluster_id: facts.keys.value.scope
+                for facts in about_clusters
+                if isinstance(facts.keys, Ok) and facts.keys.value.scope
             },
         )
 
@@ -177,7 +185,7 @@ class PostureChecks(Service):
     ) -> dict[str, dict[str, Outcome[Any]]]:
         """The facts, by whom they are about."""
         readers = {_ACCOUNT: self._of_account()} | {
-            one.cluster.cluster_id: self._of_cluster(one.cluster, needed) for one in statuses
+            one.cluster.cluster_id: self._of_cluster(one.cluster, needed, until) for one in statuses
         }
         wanted = [
             _Query(about, fact, reader)
@@ -211,7 +219,7 @@ class PostureChecks(Service):
             "api_endpoints": vpcs.api_endpoints,
         }
 
-    def _of_cluster(self, cluster: Cluster, needed: frozenset[str]) -> Mapping[str, Callable[[], object]]:
+    def _of_cluster(self, cluster: Cluster, needed: frozenset[str], until: float) -> Mapping[str, Callable[[], object]]:
         """How each fact about a cluster is read."""
         return {
             "policies": lambda: self._policies(cluster, with_keys=KEY_COVERAGE in needed),
@@ -219,7 +227,7 @@ class PostureChecks(Service):
             "sharing": lambda: self._sharing(cluster),
             "customer_ca": lambda: self.use(FileCustomerCa).located(cluster),
             "audit_log": lambda: self.use(AwsAccountRecords).audit_log(cluster.cluster_id),
-            "keys": lambda: self._check_keys(cluster),
+            "keys": lambda: self._check_keys(cluster, until),
             "clients": lambda: dict(self.use(ClientSetups).check(cluster, (), seconds=_CLIENT_SECONDS)),
             "audit_entries": lambda: self._audit_entries(cluster.cluster_id),
         }
@@ -296,21 +304,15 @@ class PostureChecks(Service):
         addresses = Registered(clients=ends.clients, hsms=()).prefixes(found.snapshot)
         return NetworkAccess(exposure=exposure, snapshot=found.snapshot, clients=addresses)
 
-    def _check_keys(self, cluster: Cluster) -> LintResult:
-        """Check a cluster's keys against the rules for keys. A password is never asked for."""
+    def _check_keys(self, cluster: Cluster, until: float) -> LintResult:
+        """Check the keys of every crypto user against the rules for keys. A password is never asked for."""
         mine = [each for each in self.connection.key_replicas(cluster) if each.cluster_id == cluster.cluster_id]
         if not mine:
             why = "no token of the context belongs to it"
             raise Conflict(f"keys of {cluster.cluster_id}", why, set_token_cluster())
-        if not is_stored(self.connection.login_entry(mine[0]).password):
-            why = "the crypto user's password is not stored"
-            raise Conflict(
-                f"keys of {cluster.cluster_id}",
-                why,
-                "run " + Command("key lint", cluster=SAME_CLUSTER) + ", or " + stored_login_hint(has_user=True),
-            )
-        listing = self.use(Keys).list(mine, seconds=_KEY_SECONDS)
-        return self.use(KeyLinter).judge(listing.replica, listing.inventory.keys, mine, LintOptions())
+        seconds = _SHARE_FOR_KEYS * (until - self.clock.monotonic())
+        all_keys = self.use(AllKeyListings).list(mine, seconds=seconds, may_prompt=False)
+        return self.use(KeyLinter).judge(all_keys, mine, LintOptions())
 
 
 def _known(facts: type[AccountFacts | ClusterFacts], read: Mapping[str, Outcome[Any]]) -> dict[str, Outcome[Any]]:

@@ -51,9 +51,16 @@ class KeyListings(Service):
     """The keys of whole clusters."""
 
     def list(
-        self, cluster: Cluster, host: str | None = None, *, may_prompt: bool = False, deadline: float | None = None
+        self,
+        cluster: Cluster,
+        host: str | None = None,
+        *,
+        may_prompt: bool = False,
+        deadline: float | None = None,
+        first: Login | None = None,
+        only: Collection[str] | None = None,
     ) -> KeyListing:
-        """List the keys through a client host, and compare their number with AWS's count.
+        """List the keys through a client host, and compare their number with AWS's count; see `logins`.
 
         Raises:
             HsmctlError: no client host could list the cluster's users.
@@ -61,7 +68,7 @@ class KeyListings(Service):
         metrics = RecentMetrics(self.connection, [cluster])
         metrics.read_ahead([KEY_METRIC])
         with self.connection.console.open(cluster.cluster_id, host) as console:
-            logins = self.logins(cluster.cluster_id, console.users(), may_prompt=may_prompt)
+            logins = self.logins(cluster.cluster_id, console.users(), may_prompt=may_prompt, first=first, only=only)
             listing = self.through(console, logins, deadline=deadline)
         return replace(listing, counted_keys=self.counted_keys(cluster, metrics, deadline))
 
@@ -71,19 +78,22 @@ class KeyListings(Service):
         users: Sequence[HsmUser],
         *,
         may_prompt: bool = False,
+        first: Login | None = None,
         only: Collection[str] | None = None,
     ) -> ListingLogins:
-        """Read the passwords of the crypto users among `users`, or `only` of some; the context's own user is first.
+        """Read the passwords of the crypto users among `users`, or `only` of some.
 
-        With `may_prompt`, the operator is asked for those of `user` and `crypto_users` that are not stored. No
-        password is read for a user whose login would fail.
+        The context's own user comes first, unless `first` is given. With `may_prompt`, the operator is asked for those
+        of `user` and `crypto_users` that are not stored. No password is read for a user whose login would fail.
         """
         named = self.connection.named_crypto_users(cluster_id)
         owners = [user.name for user in users if user.may_own_keys]
+        given = {first.user.lower(): first} if first else {}
         logins = []
         left_out = KeyListing()
-        for name in dict.fromkeys((*named, *owners)):
-            if skipped := self._skipped(cluster_id, name, is_named=name in named, may_prompt=may_prompt, only=only):
+        for name in dict.fromkeys((*given, *named, *owners)):
+            skipped = self._skipped(cluster_id, name, is_named=name in named, may_prompt=may_prompt, only=only)
+            if skipped and name not in given:
                 if name in owners:
                     left_out = replace(left_out, unlisted=(*left_out.unlisted, skipped))
                 continue
@@ -96,7 +106,7 @@ class KeyListings(Service):
                     left_out = replace(left_out, errors={**left_out.errors, name: error})
                 continue
             try:
-                logins.append(self.connection.user_login(cluster_id, name))
+                logins.append(given.get(name) or self.connection.user_login(cluster_id, name))
             except Interrupted:
                 raise
             except HsmctlError as error:

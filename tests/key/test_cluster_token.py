@@ -130,7 +130,10 @@ def test_without_the_library_keys_are_listed_and_shown_and_the_rest_names_the_pa
     assert hsmctl(world, "key", "list", "-o", "name", context=WITH_HOST).out == "tls\n"
     for name in ("tls", "0x00000000000000a1"):
         assert "c0ffee" in hsmctl(world, "key", "show", name, context=WITH_HOST).out
-    for line in ("key export tls", "key generate aes --label new", "key lint", "token list", "sync canary"):
+    inventory = hsmctl(world, "key", "inventory", "-o", "csv", context=WITH_HOST)
+    assert "tls" in inventory.out
+    assert "without certificates: app1 has none" in inventory.err
+    for line in ("key export tls", "key generate aes --label new", "token list", "sync canary"):
         ran = hsmctl(world, *line.split(), context=WITH_HOST)
         assert ran.code != ExitCode.OK
         assert "install cloudhsm-pkcs11" in ran.err

@@ -50,6 +50,7 @@ def test_every_rule_is_kept_only_if_every_rule_was_checked() -> None:
     assert ran.out.splitlines() == [
         "✓ passed: KY-01, KY-02, KY-03, KY-04, KY-05, KY-06, KY-07, KY-08, KY-09, KY-10",
         f"✓ No findings. Checked 5 of 5 objects as crypto_user on {HSMS[0]}",
+        "  Covers all 5 keys of crypto_user.",
     ]
 
 
@@ -67,6 +68,7 @@ def test_an_unjudged_rule_has_a_reason_and_is_not_ok() -> None:
         "",
         "✓ passed: KY-01",
         f"? No findings. Checked 5 of 5 objects as crypto_user on {HSMS[0]}; incomplete: KY-09",
+        "  Covers all 5 keys of crypto_user.",
     ]
     told = json.loads(hsmctl(world, "key", "lint", "-o", "json").out)["data"]
     assert [(each["rule"], each["keys"]) for each in told["unjudged"]] == [("KY-09", 5)]

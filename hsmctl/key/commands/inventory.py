@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import click
 
+from hsmctl.base.command import joined
 from hsmctl.base.csv_text import csv_text
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.extras import install_command
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_FILE, output_stream
@@ -20,22 +22,26 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.key.all_keys import AllKeyListings
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.key_table import KeyRow, key_rows
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
-from hsmctl.key.keys import Keys, Listing
+from hsmctl.key.rules.all_keys import AllKeys
+from hsmctl.sync.rules.key_scope import KeyScope
 
-_CSV = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri")
+_CSV = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri", "owner")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyInventory:
-    """All objects that one user sees on one replica."""
+    """The objects of a cluster or token."""
 
     replica: str
     user: str
     total: int | None
     """All objects on the token, if it reports their number."""
+    key_scope: KeyScope | None = None
+    """Whose keys are listed; null for a token that is no cluster."""
     keys: tuple[KeyRow, ...]
 
 
@@ -50,22 +56,36 @@ class KeyInventory:
 @click.option("--out", type=NEW_PATH, help="Output file; must not exist yet.")
 @with_token_options
 def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
-    """Count the objects on a token by type. With -o csv or cyclonedx, export every object."""
-    listing = session.connection.use(Keys).list(choice.replicas(), seconds=choice.seconds)
+    """Count the objects of a cluster or token by type. With -o csv or cyclonedx, export every object.
+
+    On a cluster it has the keys of every crypto user whose password is stored, or only those of --crypto-user.
+    Exit code 6 if a login failed or an object could not be read.
+    """
+    listing = session.connection.use(AllKeyListings).list(choice.replicas(), seconds=choice.seconds, may_prompt=True)
     choice.note_answer(listing.replica)
+    if listing.token_failure:
+        session.out.say("Listed with cloudhsm-cli, without certificates: " + listing.token_failure)
     label = choice.label(listing.replica)
     visible = listing.inventory
     document = KeyInventory(
         replica=listing.replica.name,
         user=visible.user,
         total=visible.total,
+        key_scope=listing.scope,
         keys=tuple(key_rows(sorted(visible.keys, key=lambda key: key.identity), label)),
     )
     view = replace(INVENTORY, exports={Format.CSV: _csv, Format.CYCLONEDX: lambda _: _cbom(session, listing)})
+    warnings: tuple[str, ...] = ()
+    if gap := listing.gap:
+        warnings = (joined("; ", (f"the inventory is incomplete. {gap.why}", gap.fix)),)
+    has_failed = visible.unreadable or (listing.scope and listing.scope.failures)
+    show = partial(
+        session.show, view, document, warnings=warnings, code=ExitCode.PARTIAL if has_failed else ExitCode.OK
+    )
     if out is None:
-        return session.show(view, document)
+        return show()
     with output_stream(out, NEW_FILE) as stream, session.out.diverted(stream):
-        code = session.show(view, document)
+        code = show()
     session.out.say(f"{Mark.REPORTED.glyph} {out}: {_scope(document)}")
     return code
 
@@ -107,6 +127,8 @@ def _extractable_cell(kind: _Kind) -> str:
 
 def _scope(document: KeyInventory) -> str:
     objects = counted_of(len(document.keys), document.total, "object")
+    if scope := document.key_scope:
+        return f"{objects} visible to {user_names(scope.listed_by)} on {document.replica}. {scope.line}"
     return f"{objects} visible to {user_names([document.user])} on {document.replica}"
 
 
@@ -115,16 +137,29 @@ def _csv(document: KeyInventory) -> str:
     for key in document.keys:
         fingerprint = (key.fingerprint or b"").hex()
         attributes = " ".join(key.attributes)
-        rows.append((key.label, key.object_class, key.algorithm, key.key_id.hex(), attributes, fingerprint, key.uri))
+        rows.append(
+            (
+                key.label,
+                key.object_class,
+                key.algorithm,
+                key.key_id.hex(),
+                attributes,
+                fingerprint,
+                key.uri,
+                key.owner or "",
+            )
+        )
     return csv_text([_CSV, *rows])
 
 
-def _cbom(session: Session, listing: Listing) -> str:
+def _cbom(session: Session, listing: AllKeys) -> str:
     try:
         from hsmctl.key.io.cyclonedx import cyclonedx_document
     except ImportError as error:
         raise UsageError("cannot write CycloneDX", f"{error.name} is not installed", install_command("cbom")) from error
-    return cyclonedx_document(listing.replica.name, listing.inventory.keys, session.connection.clock.now()).decode()
+    covers = listing.scope.line if listing.scope else listing.inventory.gap
+    now = session.connection.clock.now()
+    return cyclonedx_document(listing.replica.name, listing.inventory.keys, now, covers).decode()
 
 
 INVENTORY: View[KeyInventory] = View(

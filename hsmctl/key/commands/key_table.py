@@ -34,6 +34,8 @@ class KeyRow:
     fingerprint: bytes | None
     uri: str
     """PKCS#11 URI (RFC 7512)."""
+    owner: str | None = None
+    """The crypto user that owns it; null if that was not asked for or is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,6 +109,7 @@ def key_row(key: Key, token: str = "", fingerprint: str = "") -> KeyRow:
         fingerprint_kind=key.material.kind if key.material else None,
         fingerprint=key.material.digest if key.material else None,
         uri=uri_of(key.identity, token, fingerprint),
+        owner=key.owner or None,
     )
 
 

@@ -19,14 +19,16 @@ from hsmctl.cli.table import wrapped
 from hsmctl.cli.time_limit import ended_after
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.key.all_keys import AllKeyListings
 from hsmctl.key.commands.key_table import key_row
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
-from hsmctl.key.keys import Keys, Listing
 from hsmctl.key.linter import KeyLinter
+from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.key_age import parse_periods
 from hsmctl.key.rules.lint import LintOptions, LintResult, RuleResult, Unjudged
 from hsmctl.key.rules.lint_rules import RULES, Violation
 from hsmctl.key.rules.sharing import FEW
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
@@ -44,6 +46,8 @@ class LintRow:
     key: str
     """Its URI."""
     label: str
+    owner: str | None = None
+    """The crypto user that owns it; null if that is unknown."""
     saw: str
     """The violation, such as `is extractable`."""
     why: str
@@ -65,7 +69,7 @@ class UnjudgedRow:
     why: str
     next_step: str
     examples: tuple[str, ...]
-    """URIs of some of them."""
+    """URIs of some of them; none if they were not listed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,14 +96,16 @@ class KeyLint:
     replica: str
     user: str
     keys: int
-    """Objects that this user sees; others are not checked."""
+    """The objects that were checked."""
     total: int | None
+    key_scope: KeyScope | None = None
+    """Whose keys were checked; null for a token that is no cluster."""
     findings: tuple[LintRow, ...]
     unjudged: tuple[UnjudgedRow, ...]
     rules: tuple[RuleRow, ...]
 
 
-def lint_document(listing: Listing, verdict: LintResult, on: str) -> KeyLint:
+def lint_document(listing: AllKeys, verdict: LintResult, on: str) -> KeyLint:
     """The document; `on` names the token in commands, where the context has several."""
     uri = exact_uris(listing.inventory.keys)
     return KeyLint(
@@ -107,23 +113,42 @@ def lint_document(listing: Listing, verdict: LintResult, on: str) -> KeyLint:
         user=listing.inventory.user,
         keys=len(listing.inventory.keys),
         total=listing.inventory.total,
-        findings=tuple(_lint_row(finding, on) for finding in verdict.findings),
-        unjudged=tuple(_unjudged_row(unjudged, uri) for unjudged in verdict.unjudged),
-        rules=tuple(map(_rule_row, verdict.rules)),
+        key_scope=listing.scope,
+        findings=tuple(_lint_row(finding, on, listing) for finding in verdict.findings),
+        unjudged=(*(_unjudged_row(unjudged, uri) for unjudged in verdict.unjudged), *_unlisted_rows(listing, verdict)),
+        rules=tuple(_rule_row(rule, verdict) for rule in verdict.rules),
     )
 
 
-def _lint_row(finding: Violation, on: str) -> LintRow:
+def _unlisted_rows(listing: AllKeys, verdict: LintResult) -> Iterator[UnjudgedRow]:
+    """The keys that were not listed, for each rule."""
+    if verdict.gap is None:
+        return
+    keys = len(listing.inventory.unreadable)
+    if listing.scope and listing.scope.unseen_keys:
+        keys = listing.scope.unseen_keys
+    for result in verdict.rules:
+        if not result.beyond:
+            yield UnjudgedRow(
+                rule=result.rule.rule_id, keys=keys, why=verdict.gap.why, next_step=verdict.gap.fix, examples=()
+            )
+
+
+def _lint_row(finding: Violation, on: str, listing: AllKeys) -> LintRow:
     row = key_row(finding.key, fingerprint=finding.fingerprint)
     rule = finding.rule
     fix = finding.fix
-    if on:
-        fix = change_commands(fix, lambda command: command.changed(options={"--on": on}))
+    options = {"--on": on} if on else {}
+    if row.owner and row.owner != listing.inventory.user.lower():
+        options["--crypto-user"] = row.owner
+    if options:
+        fix = change_commands(fix, lambda command: command.changed(options=options))
     return LintRow(
         rule=rule.rule_id,
         severity=rule.severity,
         key=row.uri,
         label=row.label,
+        owner=row.owner,
         saw=finding.saw,
         why=rule.why,
         rule_says=rule.says,
@@ -143,22 +168,22 @@ def _unjudged_row(unjudged: Unjudged, uri: Callable[[Key], str]) -> UnjudgedRow:
     )
 
 
-def _outcome(judged: RuleResult) -> str:
+def _outcome(judged: RuleResult, verdict: LintResult) -> str:
     if judged.beyond:
         return "not-applicable"
     if judged.broken:
         return "broken"
-    if judged.unjudged:
+    if judged.unjudged or verdict.gap:
         return "unjudged"
     return "kept"
 
 
-def _rule_row(judged: RuleResult) -> RuleRow:
+def _rule_row(judged: RuleResult, verdict: LintResult) -> RuleRow:
     return RuleRow(
         rule=judged.rule.rule_id,
         severity=judged.rule.severity,
         says=judged.rule.says,
-        outcome=_outcome(judged),
+        outcome=_outcome(judged, verdict),
         keys=judged.keys,
         findings=judged.broken,
         unjudged=judged.unjudged,
@@ -170,12 +195,18 @@ def _lint_lines(document: KeyLint, page: Page) -> Iterator[str]:
     for rule in document.rules:
         broken = [row for row in document.findings if row.rule == rule.rule]
         if broken:
-            yield from _violation_lines(rule, broken, page)
+            yield from _violation_lines(rule, broken, document.user.lower(), page)
             yield ""
-    for unjudged in document.unjudged:
+    for unjudged in (row for row in document.unjudged if row.examples):
         says = f"{unjudged.rule} could not be checked for {counted(unjudged.keys, 'key')}: {unjudged.why}"
         yield from wrapped(Mark.UNPROVEN.glyph, says.split(), page.width, 2)
         yield from _step_lines(unjudged.next_step)
+        yield ""
+    if unlisted := next((row for row in document.unjudged if not row.examples), None):
+        says = f"No rule can pass without all keys. {unlisted.why}"
+        yield from wrapped(Mark.UNPROVEN.glyph, says.split(), page.width, 2)
+        if unlisted.next_step:
+            yield from _step_lines(unlisted.next_step)
         yield ""
     passed = [rule.rule for rule in document.rules if rule.outcome == "kept"]
     if passed:
@@ -184,32 +215,36 @@ def _lint_lines(document: KeyLint, page: Page) -> Iterator[str]:
         if rule.why_not:
             yield from wrapped("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
     yield from wrapped(_mark(document).glyph, _summary(document).split(), page.width, 2)
+    if document.key_scope and not unlisted:
+        yield from wrapped(" ", document.key_scope.line.split(), page.width, 2)
 
 
-def _violation_lines(rule: RuleRow, broken: Sequence[LintRow], page: Page) -> Iterator[str]:
-    """One rule with the keys that violate it, grouped by violation."""
+def _violation_lines(rule: RuleRow, broken: Sequence[LintRow], user: str, page: Page) -> Iterator[str]:
+    """One rule with the keys that violate it, grouped by violation and by owners other than `user`."""
     yield f"{Severity(rule.severity).mark.glyph} {rule.rule} {rule.severity}: {rule.says}"
-    rows_by_violation: dict[str, list[LintRow]] = defaultdict(list)
+    rows_by_violation: dict[tuple[str, str], list[LintRow]] = defaultdict(list)
     for row in broken:
-        rows_by_violation[row.saw].append(row)
-    for saw, rows in rows_by_violation.items():
-        yield from wrapped(" ", _violation_words(saw, rows, page), page.width, 2)
+        other_owner = row.owner if row.owner and row.owner != user else ""
+        rows_by_violation[row.saw, other_owner].append(row)
+    for (saw, owner), rows in rows_by_violation.items():
+        yield from wrapped(" ", _violation_words(saw, owner, rows, page), page.width, 2)
     yield from wrapped("  why", f"{broken[0].why} ({broken[0].basis})".split(), page.width, 8)
-    for step in dict.fromkeys(_shared_step(rule, rows) for rows in rows_by_violation.values()):
+    for step in dict.fromkeys(_shared_step(rule, owner, rows) for (_, owner), rows in rows_by_violation.items()):
         yield from _step_lines(step)
     for stops in dict.fromkeys(row.fix_stops for row in broken):
         if stops:
             yield from wrapped("  then", stops.split(), page.width, 8)
 
 
-def _violation_words(violation: str, rows: Sequence[LintRow], page: Page) -> list[str]:
+def _violation_words(violation: str, owner: str, rows: Sequence[LintRow], page: Page) -> list[str]:
     """The keys with one violation, as words between which a line may break."""
     names = [row.label or row.key for row in rows]
     if not page.wide:
         names = [brief(name) for name in names[:_NAMED]]
+    of_owner = f" of {owner}" if owner else ""
     if len(rows) == 1:
-        return [names[0], *violation.split()]
-    words = [f"{len(rows):,} keys, each {violation}:", *names]
+        return [names[0] + of_owner, *violation.split()]
+    words = [f"{len(rows):,} keys{of_owner}, each {violation}:", *names]
     if len(rows) > len(names):
         words.append(f"and {len(rows) - len(names):,} more (-o wide)")
     return words
@@ -223,12 +258,12 @@ def _step_lines(steps: str) -> Iterator[str]:
         yield f"        {step}"
 
 
-def _shared_step(rule: RuleRow, rows: Sequence[LintRow]) -> str:
+def _shared_step(rule: RuleRow, owner: str, rows: Sequence[LintRow]) -> str:
     """The next step that these keys share, or the rule's own with KEY as a placeholder."""
     steps = {row.fix for row in rows}
     if len(steps) == 1:
         return steps.pop()
-    return RULES[rule.rule].fix
+    return change_commands(RULES[rule.rule].fix, lambda command: command.changed(options={"--crypto-user": owner}))
 
 
 def _mark(document: KeyLint) -> Mark:
@@ -252,10 +287,9 @@ def _summary(document: KeyLint) -> str:
         )
         rules = ", ".join(dict.fromkeys(row.rule for row in document.findings))
         summary = f"{counted(len(document.findings), 'finding')} ({severities}; {rules})"
-    scope = (
-        f"{counted_of(document.keys, document.total, 'object')} as {user_names([document.user])} on {document.replica}"
-    )
-    summary += f". Checked {scope}"
+    users = document.key_scope.listed_by if document.key_scope else [document.user]
+    objects = counted_of(document.keys, document.total, "object")
+    summary += f". Checked {objects} as {user_names(users)} on {document.replica}"
     if incomplete := ", ".join(dict.fromkeys(row.rule for row in document.unjudged)):
         summary += f"; incomplete: {incomplete}"
     return summary
@@ -275,14 +309,23 @@ def _lint_check(document: KeyLint) -> Check:
     for unjudged in document.unjudged:
         doubts[unjudged.rule].append(unjudged)
     for rule, rows in doubts.items():
-        says = "\n".join(f"{counted(unjudged.keys, 'key')} could not be checked: {unjudged.why}" for unjudged in rows)
+        says = "\n".join(map(_unjudged_text, rows))
         cases.append(Case(labels={"rule": rule, "key": ""}, level=Level.UNKNOWN, says=says))
     level = max((case.level for case in cases if case.level is not Level.UNKNOWN), default=Level.OK)
     if level is Level.OK and doubts:
         level = Level.UNKNOWN
     figures = _severity_counts(document)
     figures["unjudged"] = sum(unjudged.keys for unjudged in document.unjudged)
-    return Check(level=level, says=_summary(document), figures=figures, cases=cases)
+    says = _summary(document)
+    if document.key_scope and not document.key_scope.complete:
+        says += f". {document.key_scope.line}"
+    return Check(level=level, says=says, figures=figures, cases=cases)
+
+
+def _unjudged_text(row: UnjudgedRow) -> str:
+    if not row.examples:
+        return row.why
+    return f"{counted(row.keys, 'key')} could not be checked: {row.why}"
 
 
 LINT: View[KeyLint] = View(
@@ -351,16 +394,17 @@ def lint_keys(
 ) -> int:
     """Check keys for weak types, unsafe attributes, age and sharing.
 
+    On a cluster it checks the keys of every crypto user whose password is stored, or only those of --crypto-user.
     Exit code 1 if a finding is high; otherwise 6 if a rule could not be checked.
     """
     wanted = LintOptions(
         rules=rules or tuple(RULES), allow=allow, few=share_limit, guarded=guarded, periods=parse_periods(ages)
     )
     replicas = choice.replicas()
-    listing = session.connection.use(Keys).list(replicas, seconds=choice.seconds)
+    listing = session.connection.use(AllKeyListings).list(replicas, seconds=choice.seconds, may_prompt=True)
     choice.note_answer(listing.replica)
     with ended_after(choice.seconds):
-        verdict = session.connection.use(KeyLinter).judge(listing.replica, listing.inventory.keys, replicas, wanted)
+        verdict = session.connection.use(KeyLinter).judge(listing, replicas, wanted)
     context = session.connection.context
     token_count = len(context.tokens)
     if context.conveniences.hsms_are_tokens:
@@ -374,7 +418,7 @@ def lint_keys(
 def _exit_code(verdict: LintResult) -> ExitCode:
     if any(finding.rule.severity is Severity.HIGH for finding in verdict.findings):
         return ExitCode.NO
-    if verdict.unjudged:
+    if verdict.unjudged or verdict.gap:
         return ExitCode.PARTIAL
     return ExitCode.OK
 

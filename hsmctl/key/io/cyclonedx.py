@@ -53,9 +53,11 @@ _FUNCTIONS = {
 }
 
 
-def cyclonedx_document(token: str, keys: Sequence[Key], moment: datetime) -> bytes:
-    """The CBOM as JSON."""
+def cyclonedx_document(token: str, keys: Sequence[Key], moment: datetime, covers: str = "") -> bytes:
+    """The CBOM as JSON; `covers` says whose keys it has."""
     bom = Bom()
+    if covers:
+        bom.metadata.properties.add(Property(name="hsmctl:covers", value=covers))
     bom.metadata.timestamp = moment
     bom.metadata.component = Component(type=ComponentType.DEVICE, name=token, bom_ref=f"token:{token}")
     bom.metadata.tools.components.add(Component(type=ComponentType.APPLICATION, name="hsmctl", version=__version__))
@@ -81,6 +83,8 @@ def _material(key: Key, uri: str, index: int, algorithm: Component) -> Component
         size=key.bits,
     )
     attributes = [Property(name="hsmctl:attributes", value=" ".join(sorted(key.attributes)))]
+    if key.owner:
+        attributes.append(Property(name="hsmctl:owner", value=key.owner))
     return Component(
         type=ComponentType.CRYPTOGRAPHIC_ASSET,
         name=text(key.identity.label) or "(no label)",

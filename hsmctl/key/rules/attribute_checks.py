@@ -6,7 +6,7 @@ An attribute that the token does not report is neither true nor false. A rule th
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -46,16 +46,18 @@ def is_named_like_ca(key: Key) -> bool:
     return bool({"ca", "root", "issuing", "authority"} & set(words))
 
 
-def label_check(keys: Sequence[Key]) -> RuleCheck:
-    """Keys without a label, and keys of the same class with the same label."""
-    label_counts = Counter((key.identity.object_class, key.identity.label) for key in keys)
+def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]]) -> RuleCheck:
+    """Keys without a label, and keys of the same class with the same label that one user sees."""
+    label_counts = Counter(
+        (key.identity.object_class, key.identity.label, user) for key in keys for user in users_of(key)
+    )
 
     def result_of(key: Key) -> RuleCheckResult:
         object_class = key.identity.object_class
         label = key.identity.label
         if not label:
             return Broken("has no label")
-        others = label_counts[object_class, label] - 1
+        others = max(label_counts[object_class, label, user] for user in users_of(key)) - 1
         if others:
             plural = "s" if others > 1 else ""
             return Broken(f"has the same label as {others} other {object_class}{plural}")

@@ -10,13 +10,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from fnmatch import fnmatchcase
+from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import Severity
 from hsmctl.key.rules.attribute_checks import RULE_CHECKS, RuleCheck, label_check
 from hsmctl.key.rules.key_age import KeyOrigins, Period, age_check
 from hsmctl.key.rules.lint_rules import RULES, Broken, Doubt, Rule, Violation
-from hsmctl.key.rules.sharing import FEW, Reports, sharing_check, with_reported_attributes
+from hsmctl.key.rules.sharing import FEW, Reports, sharing_check, users_of, with_reported_attributes
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 
@@ -49,6 +51,11 @@ class KeyRecords:
     reports: Reports | Doubt = _NOT_ASKED
     beyond: Mapping[str, str] = field(default_factory=dict)
     """Rules that do not apply to this token, with the reason."""
+    user: str = ""
+    """The crypto user who sees the keys whose owner is unknown."""
+    gap: Doubt | None = None
+    """Which keys were not listed."""
+    scope: KeyScope | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,6 +88,10 @@ class LintResult:
     """The most severe first."""
     unjudged: tuple[Unjudged, ...]
     rules: tuple[RuleResult, ...]
+    gap: Doubt | None = None
+    """Which keys were not listed; then no rule is kept."""
+    scope: KeyScope | None = None
+    """Whose keys were listed; None for a token that is no cluster."""
 
 
 def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> LintResult:
@@ -106,7 +117,7 @@ def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> Lint
         for rule in RULES
         if rule in wanted.rules
     )
-    return LintResult(findings=findings, unjudged=unjudged, rules=tuple(rules))
+    return LintResult(findings=findings, unjudged=unjudged, rules=tuple(rules), gap=records.gap, scope=records.scope)
 
 
 def _applicable_checks(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> dict[str, RuleCheck]:
@@ -114,7 +125,7 @@ def _applicable_checks(keys: Sequence[Key], wanted: LintOptions, records: KeyRec
     checks = {
         **RULE_CHECKS,
         "KY-07": age_check(records.births, keys, wanted.periods, records.now),
-        "KY-08": label_check(keys),
+        "KY-08": label_check(keys, partial(users_of, reports=records.reports, user=records.user)),
         "KY-09": sharing_check(records.reports, wanted.few, wanted.guarded),
     }
     return {rule: check for rule, check in checks.items() if rule not in records.beyond}
@@ -138,7 +149,7 @@ def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Viol
     `keys` are all that were listed: they decide how exactly a key must be named.
     """
     broken = [(rule, key, outcome) for rule, key, outcome in outcomes if isinstance(outcome, Broken)]
-    violated = {(rule.rule_id, key.identity) for rule, key, _ in broken}
+    violated = {(rule.rule_id, key.identity, key.owner) for rule, key, _ in broken}
     fingerprints = fingerprints_for_uris(keys)
     violations = (
         Violation(
@@ -152,7 +163,7 @@ def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Viol
             fingerprint=fingerprints.get((key.identity, key.material), ""),
         )
         for rule, key, outcome in broken
-        if (rule.rule_id, _private(key)) not in violated
+        if (rule.rule_id, _private(key), key.owner) not in violated
     )
     return tuple(sorted(violations, key=_most_severe_first))
 

@@ -39,6 +39,7 @@ def document(report: PostureReport) -> PostureShown:
         region=report.region,
         at=report.at,
         clusters={cluster.cluster_id: cluster.name for cluster in report.clusters},
+        key_scopes=report.key_scopes,
         counts=counts,
         rules=rows,
     )
@@ -91,6 +92,11 @@ def _lines(shown: PostureShown, page: Page) -> Iterator[str]:
     worst = shown.rules[0] if shown.rules else None
     yield from wrapped(_mark(worst).glyph if worst else "–", shown.says.split(), page.width, 2)
     yield f"  account {shown.account}, {shown.region}: {_names(shown) or 'no cluster'}"
+    for cluster_id, scope in shown.key_scopes.items():
+        if len(shown.clusters) == 1:
+            yield from wrapped(" ", scope.line.split(), page.width, 2)
+        elif page.wide or not scope.complete:
+            yield from wrapped(" ", f"{page.clusters.short(cluster_id)}: {scope.line}".split(), page.width, 2)
     told = [row for row in shown.rules if row.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)]
     for row in told:
         yield ""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
+
+from hsmctl.sync.rules.key_scope import KeyScope
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +60,8 @@ class PostureShown:
     at: datetime
     clusters: Mapping[str, str]
     """Names by id."""
+    key_scopes: Mapping[str, KeyScope] = field(default_factory=dict)
+    """Whose keys were checked, by cluster id; a cluster whose keys were not listed is left out."""
     counts: Mapping[str, int]
     """Rules by outcome."""
     rules: tuple[PostureRuleRow, ...]

@@ -110,6 +110,8 @@ def _clusters(report: PostureReport) -> Iterator[Child]:
         active = f"{len(cluster.active_hsms)} of {counted(len(cluster.hsms), 'HSM')} active"
         yield tag("h3", f"{cluster.name or 'no name'} ({cluster.cluster_id})")
         yield tag("p", f"{cluster.state.upper()}, {cluster.hsm_type}, mode {cluster.mode}, {active}", class_="muted")
+        scope = report.key_scopes.get(cluster.cluster_id)
+        yield tag("p", scope.line if scope else "Its keys were not listed.")
         yield zones(cluster)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import Severity
+from hsmctl.base.text_format import counted
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.key.rules.lint_rules import RULES, Violation
 from hsmctl.posture.rules.facts import ClusterFacts
@@ -34,16 +35,26 @@ def of_keys(rule_id: str, found: LintResult, _: ClusterFacts) -> Iterator[Observ
     if result.beyond:
         yield not_applicable(result.beyond)
         return
-    alike: dict[str, list[Violation]] = defaultdict(list)
+    scope = found.scope
+    has_several_users = scope is not None and len(scope.listed_by) > 1
+    alike: dict[tuple[str, str], list[Violation]] = defaultdict(list)
     for violation in found.findings:
         if violation.rule.rule_id == rule_id:
-            alike[violation.saw].append(violation)
-    for saw, violations in alike.items():
+            alike[violation.saw, violation.key.owner if has_several_users else ""].append(violation)
+    for (saw, owner), violations in alike.items():
         labels = sorted(text(each.key.identity.label) or each.key.identity.key_id.hex() for each in violations)
-        more = f" and {len(labels) - _NAMED} more" if len(labels) > _NAMED else ""
-        yield broken(f"{', '.join(labels[:_NAMED])}{more}: {saw}", about=labels[0] if len(labels) == 1 else "")
+        names = ", ".join(labels[:_NAMED])
+        if len(labels) > _NAMED:
+            names += f" and {len(labels) - _NAMED} more"
+        if owner:
+            names += f" of {owner}"
+        yield broken(f"{names}: {saw}", about=labels[0] if len(labels) == 1 else "")
     for each in found.unjudged:
         if each.rule.rule_id == rule_id:
             yield unknown(f"{len(each.keys)} keys could not be checked: {each.doubt.why}", fix=each.doubt.fix)
-    if not alike and not result.unjudged:
-        yield kept(f"{result.keys} keys visible to the context's crypto user")
+    if found.gap:
+        unlisted_users = scope.unlisted_users if scope else ()
+        yield unknown(found.gap.why, about=unlisted_users[0] if len(unlisted_users) == 1 else "", fix=found.gap.fix)
+    elif not alike and not result.unjudged:
+        says = f"it applies to {counted(result.keys, 'key')}"
+        yield kept(f"{says}. {scope.line}".removesuffix(".") if scope else says)

@@ -159,6 +159,8 @@ class Key:
     """Of an EC key, the fingerprint that the other half of its pair has, if the token shows it."""
     proof: Proof | None = None
     """The result of a challenge, in addition to the fingerprint, if keys were used."""
+    owner: str = ""
+    """The crypto user that owns it, in a listing of a whole cluster; PKCS#11 does not show it."""
 
     def answering(self, proof: Proof | None) -> Key:
         """Copy the key with this proof. A large check does so 50,000 times, and `replace` is ten times slower."""

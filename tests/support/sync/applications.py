@@ -7,6 +7,7 @@ from support.world import HSMS, World, aws_context
 
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
 
 
@@ -44,4 +45,6 @@ def stored_password(folder, user: str, password: str = ADMIN_PASSWORD) -> Source
 def context_with_passwords(folder, *users: str, **settings) -> Context:
     """An ordinary context that stores the passwords of its own user and of these."""
     passwords = {user: stored_password(folder, user) for user in users}
-    return replace(aws_context(), password=stored_password(folder, "crypto_user"), passwords=passwords, **settings)
+    own_password = stored_password(folder, "crypto_user")
+    clients = (ClientEntry(name="app1", host="app1"),)
+    return replace(aws_context(), password=own_password, passwords=passwords, clients=clients, **settings)

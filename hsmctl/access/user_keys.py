@@ -1,0 +1,42 @@
+"""What the deletion of a crypto user means for keys.
+
+CloudHSM refuses to delete a user who owns keys (user guide, cloudhsm_cli-user-delete).
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.text_format import counted, some
+from hsmctl.change.rules.plan import Plan, Precondition
+from hsmctl.sync.rules.key_listing import KeyListing
+
+
+def add_key_checks(plan: Plan, user: str, listing: KeyListing) -> Plan:
+    """The plan with what is known about the keys that the user owns, and those that are shared with it."""
+    scope = listing.scope
+    owned = [key.label or key.reference for key in listing.keys if user in key.owners and key.token]
+    shared = [key.label or key.reference for key in listing.keys if user in key.shared]
+    preconditions = plan.preconditions
+    warnings = plan.warnings
+    owns_none = Precondition(what=f"{user} owns no keys", holds=True, why=scope.line)
+    unlisted = next((other for other in listing.unlisted if other.user == user), None)
+    if owned:
+        refusal = replace(
+            owns_none,
+            holds=False,
+            problem=f"{user} owns keys, so CloudHSM would refuse the deletion",
+            why=f"{counted(len(owned), 'key')}: {some(owned)}",
+            fix="delete them first; see " + Command("key list", cluster=SAME_CLUSTER, options={"--crypto-user": user}),
+        )
+        preconditions += (refusal,)
+    elif unlisted is None or scope.complete:
+        preconditions += (owns_none,)
+    else:
+        warnings += (
+            f"CloudHSM refuses the deletion if {user} owns keys, which is unknown: {unlisted.why}. {scope.line}",
+        )
+    if shared:
+        warnings += (f"applications that log in as {user} lose {counted(len(shared), 'shared key')}: {some(shared)}",)
+    return replace(plan, preconditions=preconditions, warnings=warnings)

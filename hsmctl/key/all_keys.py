@@ -1,0 +1,186 @@
+"""The keys of every crypto user of a cluster, in the form in which a token lists them.
+
+The token's own user lists its objects through PKCS#11, which also shows certificates. cloudhsm-cli adds their owners,
+and the keys of the other users.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, UsageError
+from hsmctl.base.fanout import within
+from hsmctl.base.settings.hints import ADD_CLIENT
+from hsmctl.base.settings.repairs import stored_login_hint
+from hsmctl.base.settings.tokens import has_only_tokens
+from hsmctl.connection import Service, is_stored
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.cluster_keys import matching, token_fingerprint
+from hsmctl.key.keys import Keys, Listing
+from hsmctl.key.rules.all_keys import UNREADABLE_FIX, AllKeys
+from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.sharing import Reports, reports_of
+from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.replicas import NoLibrary
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.replica import Inventory, Replica
+
+_KEY_CLASSES = (ObjectClass.SECRET, ObjectClass.PRIVATE, ObjectClass.PUBLIC)
+_CLOSING_SECONDS = 1.0
+"""The time after its deadline in which a listing hands over what it has."""
+
+
+class AllKeyListings(Service):
+    """Lists keys for the commands that judge or record them. No key is used."""
+
+    def list(self, replicas: Sequence[Replica], *, seconds: float, may_prompt: bool) -> AllKeys:
+        """List the keys of every crypto user whose password is stored; only those of a replica's chosen `user`.
+
+        Raises:
+            HsmctlError: no user's keys could be listed.
+        """
+        if not replicas or not all(replica.cluster_id for replica in replicas):
+            listing = self.use(Keys).list(replicas, seconds=seconds, skip_unreadable=True)
+            if not listing.replica.cluster_id:
+                return AllKeys(replica=listing.replica, inventory=listing.inventory)
+            return self._with_other_users(listing, self.clock.monotonic() + seconds, may_prompt=may_prompt)
+        first = replicas[0]
+        if may_prompt and not first.user and self.connection.host_names(first.cluster_id):
+            self.use(KeyListings).ask_passwords(first.cluster_id)
+        deadline = self.clock.monotonic() + seconds
+        try:
+            self._read_password(first, may_prompt=may_prompt)
+            deadline = self.clock.monotonic() + seconds
+            listing = self.use(Keys).list(replicas, seconds=seconds, skip_unreadable=True)
+        except Interrupted:
+            raise
+        except (Conflict, Denied, NoLibrary, UsageError) as error:
+            return self._without_token(first, error, deadline, may_prompt=may_prompt)
+        return self._with_other_users(listing, deadline, may_prompt=may_prompt)
+
+    def _read_password(self, replica: Replica, *, may_prompt: bool) -> None:
+        """Read the password of the token's own user, before the time limit starts."""
+        if not may_prompt and not is_stored(self.connection.login_entry(replica).password):
+            why = "the crypto user's password is not stored"
+            raise Conflict(f"keys of {replica.cluster_id}", why, stored_login_hint(has_user=True))
+        self.connection.login(replica)
+
+    def _with_other_users(self, listing: Listing, deadline: float, *, may_prompt: bool) -> AllKeys:
+        """Add what cloudhsm-cli lists. If it cannot be asked, the cluster's other users are unknown."""
+        replica = listing.replica
+        inventory = listing.inventory
+        user = inventory.user.lower()
+        unlisted = None
+        reports: Reports | Doubt
+        try:
+            reported = self._reported(replica, deadline, may_prompt=may_prompt, has_login=True)
+        except HsmctlError as error:
+            reported = KeyListing(counted_keys=self._counted_keys(replica, inventory))
+            reports = _not_reported(error)
+        else:
+            unlisted = [other for other in reported.unlisted if other.user != user]
+            reports = reports_of(reported.keys)
+            if not reported.listed_by and user in reported.errors:
+                reports = _not_reported(reported.errors[user])
+        if inventory.gap and unlisted is not None:
+            reason = UnlistedReason.PARTLY_LISTED
+            unlisted.append(UnlistedUser(user=user, reason=reason, why=inventory.gap, fix=UNREADABLE_FIX))
+        keys = _joined(inventory.keys, user, reported)
+        counted_keys = reported.counted_keys
+        if inventory.total is not None:  # more recent than AWS's count
+            counted_keys = inventory.total - len(inventory.keys) + _key_count(inventory.keys)
+        listed_by = tuple(dict.fromkeys((user, *reported.listed_by)))
+        scope = KeyScope.of(_key_count(keys), listed_by, unlisted, counted_keys)
+        return AllKeys(replica=replica, inventory=replace(inventory, keys=keys), scope=scope, reports=reports)
+
+    def _without_token(self, replica: Replica, error: HsmctlError, deadline: float, *, may_prompt: bool) -> AllKeys:
+        """The keys that cloudhsm-cli lists alone; raises the token's `error` if it lists nobody's."""
+        reported = KeyListing()
+        with suppress(HsmctlError):
+            reported = self._reported(replica, deadline, may_prompt=may_prompt, has_login=False)
+        if not reported.listed_by:
+            raise error
+        user = replica.user or self.connection.login_entry(replica).user
+        inventory = Inventory(keys=_joined((), "", reported), taken_at=self.clock.now(), user=user)
+        return AllKeys(
+            replica=replica,
+            inventory=inventory,
+            scope=reported.scope,
+            reports=reports_of(reported.keys),
+            token_failure=error.why,
+        )
+
+    def _reported(self, replica: Replica, deadline: float, *, may_prompt: bool, has_login: bool) -> KeyListing:
+        """The listing of cloudhsm-cli; the token's own user is first if it `has_login`."""
+        if not self.connection.host_names(replica.cluster_id):
+            raise Conflict("no client host", "only cloudhsm-cli lists users, sharing and quorum values", ADD_CLIENT)
+        list_keys = partial(
+            self.use(KeyListings).list,
+            self._cluster(replica),
+            may_prompt=may_prompt,
+            deadline=deadline,
+            first=self.connection.login(replica) if has_login else None,
+            only=[replica.user] if replica.user else None,
+        )
+        return within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
+
+    def _counted_keys(self, replica: Replica, inventory: Inventory) -> int | None:
+        """AWS's count, if it is needed and the context reaches AWS."""
+        if inventory.total is None and not has_only_tokens(self.context):
+            with suppress(HsmctlError):
+                return self.use(KeyListings).counted_keys(self._cluster(replica))
+        return None
+
+    def _cluster(self, replica: Replica) -> Cluster:
+        return self.account.anywhere(replica.cluster_id)
+
+
+def _joined(own_keys: Sequence[Key], user: str, reported: KeyListing) -> tuple[Key, ...]:
+    """The objects that `user` has listed on the token with their owners, and the reported keys that it does not see."""
+    own_identities = {key.identity for key in own_keys}
+    seen_reports = []
+    other_keys = []
+    for report in reported.keys:
+        is_seen = reported.lister[report.reference] == user
+        if user not in reported.listed_by:  # cloudhsm-cli has failed for this user
+            is_visible = report.object_class == ObjectClass.PUBLIC or user in (*report.owners, *report.shared)
+            is_seen = is_visible and as_key(report).identity in own_identities
+        if is_seen:
+            seen_reports.append(report)
+        elif report.token:
+            other_keys.append(_as_listed(report, reported.lister[report.reference]))
+    reports = reports_of(seen_reports)
+    return (*(_with_owner(key, reports) for key in own_keys), *other_keys)
+
+
+def _with_owner(key: Key, reports: Reports) -> Key:
+    owners = {report.owner for report in matching(key, reports)}
+    if len(owners) == 1:
+        return replace(key, owner=owners.pop())
+    return key
+
+
+def _as_listed(report: ReportedKey, lister: str) -> Key:
+    """A reported key as its owner's token would list it. An attribute in which HSMs differ is unknown."""
+    key = as_key(report)
+    return replace(
+        key,
+        owner=report.owner or lister,
+        material=token_fingerprint(report) or key.material,
+        unknown=frozenset(name.replace("-", "_") for name in report.differing),
+    )
+
+
+def _key_count(objects: Sequence[Key]) -> int:
+    return sum(key.identity.object_class in _KEY_CLASSES for key in objects)
+
+
+def _not_reported(error: HsmctlError) -> Doubt:
+    return Doubt(f"only cloudhsm-cli reports sharing and quorum values: {error}", error.hint)

@@ -1,0 +1,39 @@
+"""The keys of every crypto user of a cluster, or those of a token, and which are missing among them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.sharing import Reports
+from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.token.rules.replica import Inventory, Replica
+
+UNREADABLE_FIX = "try again, and check that the keys are in sync"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AllKeys:
+    """The objects of a cluster or token, each once, with its owner where that is known."""
+
+    replica: Replica
+    inventory: Inventory
+    """Its `user` is the token's own, with whom key commands log in."""
+    scope: KeyScope | None = None
+    """None for a token that is no cluster: it has a single user."""
+    reports: Reports | Doubt | None = None
+    """What cloudhsm-cli says of the keys, or why it could not be asked; None for such a token."""
+    token_failure: str = ""
+    """Why cloudhsm-cli alone has listed the keys, and so no certificate."""
+
+    @property
+    def gap(self) -> Doubt | None:
+        """Which keys are missing, and how to list them; None if there are none, or one user was chosen."""
+        if self.inventory.gap:
+            return Doubt(self.inventory.gap, UNREADABLE_FIX)
+        if self.scope is None or self.scope.complete or self.replica.user:
+            return None
+        fix = self.scope.fix
+        if self.scope.unlisted is None and isinstance(self.reports, Doubt):
+            fix = self.reports.fix
+        return Doubt("; ".join((self.scope.line.removesuffix("."), *self.scope.failures)), fix)

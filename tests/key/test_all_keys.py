@@ -1,0 +1,110 @@
+"""Lint, inventory, posture and the deletion of a user, on a cluster whose applications have their own users."""
+
+import csv
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.sync.applications import context_with_passwords, hold_keys, owned_key
+from support.world import CLUSTER, World
+
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
+
+OWN = owned_key(1, "tls", "crypto_user")
+SHARED = owned_key(2, "invoices", "billing", shared={"crypto_user": "full"})
+SAME_LABEL = owned_key(3, "tls", "billing")
+EXTRACTABLE = owned_key(4, "cards", "payments", attributes={"extractable": True})
+
+
+@pytest.fixture
+def world():
+    world = World()
+    hold_keys(world, OWN, SHARED, SAME_LABEL, EXTRACTABLE)
+    world.tokens.held[CLUSTER] = [as_key(OWN), as_key(SHARED)]
+    world.tokens.hidden = 2
+    return world
+
+
+def run(world, folder, line, *users):
+    return hsmctl(world, *line.split(), context=context_with_passwords(folder, "admin", *users), folder=folder)
+
+
+def owners(ran):
+    return sorted((row["label"], row["owner"]) for row in csv.DictReader(ran.out.splitlines()))
+
+
+def test_the_inventory_has_each_key_once_with_its_owner(world, tmp_path):
+    ran = run(world, tmp_path, "key inventory -o csv", "billing", "payments")
+    assert owners(ran) == [("cards", "payments"), ("invoices", "billing"), ("tls", "billing"), ("tls", "crypto_user")]
+    assert "incomplete" not in ran.err
+
+
+def test_a_password_that_cannot_be_read_costs_only_that_user_even_if_it_is_the_first(world, tmp_path):
+    context = context_with_passwords(tmp_path, "billing", "payments")
+    (tmp_path / "crypto_user.password").unlink()
+    ran = hsmctl(world, "key", "inventory", "-o", "csv", context=context)
+    assert ran.code == ExitCode.PARTIAL
+    assert owners(ran) == [("cards", "payments"), ("invoices", "billing"), ("tls", "billing")]
+    assert "The other one, of crypto_user, was not listed" in ran.err
+
+
+def test_the_fix_for_the_key_of_another_user_names_that_user(world, tmp_path):
+    (finding,) = run(world, tmp_path, "key lint --rule KY-01 -o json", "billing", "payments").document["data"][
+        "findings"
+    ]
+    assert finding["owner"] == "payments"
+    assert "--crypto-user payments" in finding["fix"]
+
+
+def test_a_label_is_ambiguous_only_if_one_user_sees_both_keys(world, tmp_path):
+    line = "key lint --rule KY-08 --rule KY-09 -o json"
+    separate = run(world, tmp_path, line, "billing", "payments").document["data"]
+    assert (separate["findings"], separate["unjudged"]) == ([], [])
+    hold_keys(world, OWN, SHARED, replace(SAME_LABEL, shared={"payments": "full"}), replace(EXTRACTABLE, label="tls"))
+    findings = run(world, tmp_path, line, "billing", "payments").document["data"]["findings"]
+    assert sorted(finding["owner"] for finding in findings) == ["billing", "payments"]
+
+
+def test_an_attribute_in_which_hsms_differ_is_not_taken_for_false(world, tmp_path):
+    differing = replace(EXTRACTABLE, attributes={"extractable": "inconsistent"}, differing=("extractable",))
+    hold_keys(world, OWN, SHARED, SAME_LABEL, differing)
+    assert run(world, tmp_path, "key lint --rule KY-01", "billing", "payments").code == ExitCode.PARTIAL
+
+
+@pytest.mark.parametrize("verb", ["key lint", "posture check"])
+def test_a_rule_is_unknown_unless_counts_show_that_unlisted_users_have_no_keys(world, tmp_path, verb):
+    ran = run(world, tmp_path, f"{verb} --rule KY-01", "billing")
+    assert ran.code == ExitCode.PARTIAL
+    assert "Covers 3 of 4 keys. The other one, of payments, was not listed" in " ".join(ran.out.split())
+    hold_keys(world, OWN, SHARED, SAME_LABEL)
+    world.tokens.hidden = 1
+    assert run(world, tmp_path, f"{verb} --rule KY-01", "billing").code == ExitCode.OK
+
+
+def test_without_a_client_host_the_other_users_are_unknown(world, tmp_path):
+    world.consoles.cluster.down["app1"] = Unreachable("app1", "timed out")
+    ran = run(world, tmp_path, "key lint --rule KY-01 -o json", "billing", "payments")
+    assert ran.code == ExitCode.PARTIAL
+    assert ran.document["data"]["key_scope"]["unlisted"] is None
+
+
+def test_a_chosen_user_is_checked_alone(world, tmp_path):
+    ran = run(world, tmp_path, "key lint --rule KY-01 --crypto-user crypto_user", "billing", "payments")
+    assert ran.code == ExitCode.OK
+    assert "Covers 2 of 4 keys" in ran.out
+    assert world.consoles.cluster.attempts == ["crypto_user"]
+
+
+def test_a_user_who_owns_keys_is_not_deleted_and_no_admin_logs_in(world, tmp_path):
+    ran = run(world, tmp_path, "user delete payments --confirm payments", "payments")
+    assert ran.code != ExitCode.OK
+    assert "1 key: cards" in ran.out + ran.err
+    assert "admin" not in world.consoles.cluster.attempts
+
+
+def test_the_deletion_of_a_user_names_the_shared_keys_that_it_loses(world, tmp_path):
+    hold_keys(world, SHARED)
+    ran = run(world, tmp_path, "user delete crypto_user --dry-run")
+    assert "crypto_user owns no keys" in ran.out
+    assert "lose 1 shared key: invoices" in ran.out + ran.err
