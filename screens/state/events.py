@@ -48,7 +48,7 @@ def read_events(connection: Connection, cluster_id: str, since: datetime, until:
         )
     events = (*timeline.happenings, *(event for event in local_events if since <= event.at <= until))
     in_order = sorted(events, key=lambda event: event.at)
-    return replace(timeline, happenings=tuple(actions(in_order, operations(records))))
+    return replace(timeline, happenings=tuple(actions(in_order, operations(records), since)))
 
 
 def event_title(event: TimelineEvent) -> str:
@@ -56,17 +56,11 @@ def event_title(event: TimelineEvent) -> str:
     return capital(event.title or event.says)
 
 
-def is_alarm(event: TimelineEvent) -> bool:
-    """An operation that has finished is no alarm, although its steps would be by themselves."""
-    is_finished = any(part.what == "operation-finished" for part in event.parts)
-    return event.weight is Importance.ALARM and not is_finished
-
-
 def event_mark(event: TimelineEvent) -> Mark | None:
     """Return the symbol of a failure, an alarm or a passed check; None for all other events."""
-    if event.failed:
-        return Mark.ATTENTION if event.what == "CN_LOGIN" else Mark.BAD
-    if is_alarm(event):
+    if event.failed and event.what != "CN_LOGIN":
+        return Mark.BAD
+    if event.weight is Importance.ALARM:
         return Mark.ATTENTION
     if event.what == _CHECK:
         return Mark.REPORTED

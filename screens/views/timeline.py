@@ -15,7 +15,7 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import ALARMS, FILTER, OPEN, SESSIONS, SINCE, UNTIL
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.events import SOURCES, event_mark, event_title, is_alarm, read_events
+from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.own_data import OwnData
@@ -102,7 +102,7 @@ def event_details(line: TimelineRow, width: int) -> list[Spans]:
         time = f"{instant(first.at)} to {instant(last.at)}"
     else:
         time = instant(last.at)
-    title = "" if mark else line.what
+    title = "" if mark else f"{line.what} {last.failed}".strip()
     what = ("What", title), ("Time", time), ("Where", " ".join(last.on))
     lines += section("Event", what, width) + section("Caller", (("Who", last.who), ("Address", last.address)), width)
     source = ("Name", f"{SOURCES[last.source]}, {last.grade}"), ("Operation", last.what), ("Reference", last.reference)
@@ -203,7 +203,6 @@ class TimelineScreen(ClusterBaseScreen):
         self._shows_logins = False
         self._only_alarms = False
         self._counts = Counter[Importance]()
-        self._alarms = 0
         self._opened: frozenset[Hashable] = frozenset()
         """The groups that are open."""
         self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline")
@@ -300,7 +299,6 @@ class TimelineScreen(ClusterBaseScreen):
     def _fill(self, timeline: Timeline | None) -> None:
         if timeline:
             self._counts = Counter(event.weight for event in timeline.happenings)
-            self._alarms = sum(map(is_alarm, timeline.happenings))
             self.events.show(list(event_rows([*filter(self._wanted, timeline.happenings)], self._opened)))
             if self._until:
                 until = f"{timeline.until:%m-%d %H:%M}"
@@ -321,14 +319,13 @@ class TimelineScreen(ClusterBaseScreen):
 
     def _wanted(self, event: TimelineEvent) -> bool:
         if self._only_alarms:
-            return is_alarm(event)
+            return event.weight is Importance.ALARM
         return self._shows_logins or event.weight is not Importance.SESSION
 
     def _verdict(self, timeline: Timeline, width: int) -> Iterator[Spans]:
         """Count alarms and changes, and name the sources that could not be read."""
-        alarms = self._alarms
-        finished_operations = self._counts[Importance.ALARM] - alarms
-        changes = self._counts[Importance.CHANGE] + finished_operations
+        alarms = self._counts[Importance.ALARM]
+        changes = self._counts[Importance.CHANGE]
         says = f"{counted(alarms, 'alarm')} and {counted(changes, 'other event')}"
         if alarms:
             yield from verdict_lines(Mark.ATTENTION, "alarms", says, width, "Alarms: deletions, wider access, failures")
@@ -337,9 +334,7 @@ class TimelineScreen(ClusterBaseScreen):
                 Mark.UNREADABLE, "incomplete", f"{counted(changes, 'event')} in the other sources", width
             )
         else:
-            says = f"{counted(changes, 'event')}; nothing was deleted, opened or refused"
-            if finished_operations:
-                says += " except by finished operations"
+            says = counted(changes, "routine event")
             yield from verdict_lines(Mark.REPORTED, "no alarms", says, width, "CloudTrail is up to 15 min late")
         for why, sources in _reasons(timeline.unread).items():
             yield from note_lines(sign(Mark.UNREADABLE), f"Could not read {listed(sources, _NAMED)}: {why}", width)

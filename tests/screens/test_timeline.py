@@ -7,7 +7,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.events import event_mark, event_title, is_alarm, read_events
+from hsmctl.screens.state.events import event_mark, event_title, read_events
 from hsmctl.screens.views.recent_events import event_lines, read_recent_actions
 from hsmctl.screens.views.timeline import parse_time
 from support.screens.stage import opened, staged
@@ -18,7 +18,7 @@ from textual.geometry import Size
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import OperationState, new_operation
-from hsmctl.status.rules.event_actions import actions, with_parts
+from hsmctl.status.rules.event_actions import actions
 from hsmctl.status.rules.timeline import EventSource, Importance, of_stream, of_trail
 
 
@@ -81,7 +81,7 @@ async def test_it_is_cut_to_a_time_and_an_odd_time_is_refused() -> None:
         await stage.enter("since soon")
         await stage.sees("soon: it is not a time")
         await stage.enter("since 1h")
-        await stage.sees("NO ALARMS", "1 event;")
+        await stage.sees("NO ALARMS", "1 routine event")
         await stage.enter("until now")
         await stage.sees("1 alarm and 2 other events")
 
@@ -170,7 +170,7 @@ def test_a_network_interface_that_a_person_created_is_an_event_of_its_own() -> N
     added = of_trail(event("CreateHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
     by_hand = event("CreateNetworkInterface", "eni-1")
     for call, count in ((by_hand, 2), (replace(by_hand, invoked_by="cloudhsm.amazonaws.com"), 1)):
-        assert len(actions([added, of_trail(call, CLUSTER, EventSource.NETWORK)], ())) == count
+        assert len(actions([added, of_trail(call, CLUSTER, EventSource.NETWORK)], (), NOW)) == count
 
 
 def test_an_operation_takes_in_only_the_calls_of_its_own_caller() -> None:
@@ -180,30 +180,30 @@ def test_an_operation_takes_in_only_the_calls_of_its_own_caller() -> None:
     record = replace(call, source=EventSource.JOURNAL, reference="op-1", weight=Importance.CHANGE)
     own_call = replace(call, who=operation.caller)
     later_call = replace(own_call, at=call.at + timedelta(minutes=1))
-    joined = actions([record, own_call, call, later_call], [operation])
+    joined = actions([record, own_call, call, later_call], [operation], NOW)
     assert [event_title(each) for each in joined] == ["HSM deleted", "Delete an HSM (finished)", "HSM deleted"]
-    assert (joined[1].weight, joined[1].parts) == (Importance.ALARM, (record, own_call))
+    assert (joined[1].weight, joined[1].parts) == (Importance.CHANGE, (record, own_call))
+    (unfinished,) = actions([record, own_call], [replace(operation, state=OperationState.OPEN)], NOW)
+    assert event_mark(unfinished) is Mark.ATTENTION
 
 
-@pytest.mark.parametrize(("last_record", "mark"), [("operation-finished", None), ("step-done", Mark.ATTENTION)])
-def test_a_finished_operation_has_no_warning_sign(last_record: str, mark: Mark | None) -> None:
-    call = of_trail(event("DeleteHsm", CLUSTER, HSMS[1]), CLUSTER, EventSource.CLOUDTRAIL)
-    record = replace(call, source=EventSource.JOURNAL, what=last_record, weight=Importance.CHANGE)
-    action = with_parts(record, (call, record))
-    assert (event_mark(action), is_alarm(action)) == (mark, mark is not None)
+def test_short_lived_keys_and_a_single_failed_login_are_no_alarms() -> None:
+    def entry(minute: int, opcode: str, key: int = 0, user: str = ""):
+        handles = (key,) if key else ()
+        at = NOW + timedelta(minutes=minute)
+        return replace(logged(minute, opcode, user=user, code=int(bool(user))), at=at, handles=handles)
 
-
-async def test_a_finished_deletion_is_not_counted_as_an_alarm_and_not_denied() -> None:
-    async with opened(_world(), size=(120, 40)) as stage:
-        await stage.press("t")
-        await stage.sees("1 alarm")
-        screen = stage.app.current_screen
-        *others, deletion = sorted(screen.own.value.happenings, key=is_alarm)
-        finished = with_parts(deletion, (deletion, replace(deletion, what="operation-finished")))
-        screen.own.value = replace(screen.own.value, happenings=(*others, finished))
-        await stage.press("w")
-        await stage.sees("NO ALARMS", "3 events;", "except by finished operations")
-        assert not screen.events.rows.items
+    entries = [
+        entry(1, "CN_TOMBSTONE_OBJECT", 1),
+        entry(2, "CN_GENERATE_KEY", 2),
+        entry(3, "CN_LOGIN", user="ann"),
+        entry(4, "CN_TOMBSTONE_OBJECT", 2),
+        entry(5, "CN_TOMBSTONE_OBJECT", 3),
+        entry(6, "CN_LOGIN", user="bob"),
+        entry(7, "CN_LOGIN", user="bob"),
+    ]
+    events = actions(list(of_stream(HSMS[0], entries, NOW)), (), NOW)
+    assert [event.subject or event.who for event in events if event_mark(event)] == ["0x3", "bob", "bob"]
 
 
 def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> None:

@@ -1,14 +1,15 @@
 """One event for each action. Adding an HSM leaves a dozen in the journal, CloudTrail and the audit log.
 
-Nothing is dropped: the others become its parts, and an alarm among them makes it an alarm. What failed stays by itself.
+Nothing is dropped: the others become its parts, and an alarm among them makes it an alarm, unless it is an operation
+that has finished. What failed stays by itself. What applications do all day is no alarm.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.change.rules.plan import Step
@@ -20,6 +21,8 @@ _SETUP_SPAN = timedelta(minutes=30)
 """How long CloudHSM may work on an HSM or a backup after the first event about it."""
 _STEP_SPAN = timedelta(seconds=30)
 """How long before a step's record in the journal its request may have been made."""
+_SHORT_LIFE = timedelta(hours=1)
+"""How long before a period the routine keys of applications are taken to have been made, at most."""
 _NEW_HSM = ("CreateHsm",)
 _NEW_KEY = ("CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_DERIVE_KEY", "CN_CREATE_OBJECT")
 _FOLLOWS: Mapping[str, Sequence[str]] = {
@@ -39,9 +42,11 @@ KEY_GENERATED = "key-generated"
 """The journal's record of a new key, which has its label. The audit log has only its handle."""
 
 
-def actions(events: Sequence[TimelineEvent], operations: Iterable[Operation]) -> list[TimelineEvent]:
-    """Join the events of each action. Both lists are sorted from old to new."""
-    joined = _with_labelled_keys(_with_follow_ups(events))
+def actions(events: Sequence[TimelineEvent], operations: Iterable[Operation], since: datetime) -> list[TimelineEvent]:
+    """Join the events of each action of a period. Both lists are sorted from old to new."""
+    routine = {*_routine_deletions(events, since), *_single_failed_logins(events)}
+    weighed = [replace(event, weight=Importance.CHANGE) if event in routine else event for event in events]
+    joined = _with_labelled_keys(_with_follow_ups(weighed))
     for operation in operations:
         joined = _with_operation(joined, operation)
     return sorted(joined, key=lambda event: event.at)
@@ -54,6 +59,30 @@ def with_parts(event: TimelineEvent, parts: Iterable[TimelineEvent]) -> Timeline
     if any(part.weight is Importance.ALARM for part in all_parts):
         weight = Importance.ALARM
     return replace(event, parts=tuple(all_parts), weight=weight)
+
+
+def _routine_deletions(events: Sequence[TimelineEvent], since: datetime) -> list[TimelineEvent]:
+    """The deletions of keys that were made in the period, and those of their kind that were made just before it."""
+    made_at: dict[str, datetime] = {}
+    lifetimes: dict[TimelineEvent, timedelta] = {}
+    of_older_keys = []
+    for event in events:
+        if event.failed or not event.is_about_key:
+            continue
+        if event.what in _NEW_KEY:
+            made_at[event.subject] = event.at
+        elif event.what == "CN_TOMBSTONE_OBJECT" and event.subject in made_at:
+            lifetimes[event] = event.at - made_at[event.subject]
+        elif event.what == "CN_TOMBSTONE_OBJECT":
+            of_older_keys.append(event)
+    usual_life = min(_SHORT_LIFE, max(lifetimes.values(), default=timedelta()))
+    return [*lifetimes, *(event for event in of_older_keys if event.at < since + usual_life)]
+
+
+def _single_failed_logins(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
+    failures = [event for event in events if event.what == "CN_LOGIN" and event.failed]
+    counts = Counter(event.who for event in failures)
+    return [event for event in failures if counts[event.who] == 1]
 
 
 def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
@@ -111,9 +140,10 @@ def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[T
     for event in events:
         is_part = event.reference == operation.operation_id or _is_effect(event, operation, records)
         (parts if is_part else others).append(event)
-    failure = "" if operation.state is OperationState.FINISHED else operation.error
-    action = replace(records[0], title=_operation_title(operation), failed=failure)
-    return [*others, with_parts(action, parts)]
+    action = with_parts(replace(records[0], title=_operation_title(operation), failed=operation.error), parts)
+    if operation.state is OperationState.FINISHED:
+        action = replace(action, failed="", weight=Importance.CHANGE)
+    return [*others, action]
 
 
 def _is_effect(event: TimelineEvent, operation: Operation, records: Sequence[TimelineEvent]) -> bool:
