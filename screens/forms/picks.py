@@ -32,7 +32,7 @@ _KINDS: Mapping[str, ArgumentKind] = {
 }
 """By what a field takes."""
 _NEW_NAMES = (("client", "add", "host"), ("user", "create", "name"))
-LISTED = (ArgumentKind.HSM, ArgumentKind.KEY, ArgumentKind.TOKEN, ArgumentKind.REGION, ArgumentKind.USER)
+LISTED = (ArgumentKind.HSM, ArgumentKind.KEY, ArgumentKind.TOKEN, ArgumentKind.USER)
 """The kinds whose values come from the screen."""
 
 
@@ -48,7 +48,7 @@ def argument_kind(form: Form, field: Field) -> ArgumentKind:
 
 
 def with_picks(situation: Situation) -> Form:
-    """Return the form with what can be picked in each field that is asked for. It may ask AWS for backups."""
+    """Return the form with what can be picked in each field that is asked for. It may ask AWS."""
     form = situation.form
     fields = []
     for field in form.fields:
@@ -76,9 +76,21 @@ def _picks(situation: Situation, kind: ArgumentKind) -> tuple[Pick, ...]:
         return zone_picks(situation.cluster)
     if kind is ArgumentKind.BACKUP:
         return backup_picks(situation)
+    if kind is ArgumentKind.REGION:
+        return _region_picks(situation)
     if kind is ArgumentKind.CLUSTER:
         return tuple(Pick(cluster.cluster_id, meaning=cluster.name) for cluster in situation.clusters)
     return tuple(Pick(value) for value in situation.listed.get(kind, ()))
+
+
+def _region_picks(situation: Situation) -> tuple[Pick, ...]:
+    """Return the other regions that the account has enabled, those of the same area first."""
+    try:
+        here = situation.connection.account.region
+        regions = sorted(situation.connection.aws.regions(), key=lambda region: (region[:2] != here[:2], region))
+    except HsmctlError:
+        return ()
+    return tuple(Pick(region) for region in regions if region != here)
 
 
 def host_picks(context: Context) -> tuple[Pick, ...]:

@@ -150,6 +150,12 @@ def test_hosts_azs_and_the_backups_that_fit_are_picked_in_generated_forms() -> N
     assert offered("backup restore", "backup") == [DELETED.backup_id]
 
 
+def test_a_backup_is_copied_to_another_region_that_aws_has() -> None:
+    situation = _situation("backup copy")
+    situation.connection.aws.regions = lambda: ["ap-south-1", "eu-central-1", "eu-west-1"]
+    assert [pick.value for pick in layout_for(situation)({})["target"].picks] == ["eu-west-1", "ap-south-1"]
+
+
 def test_a_field_that_another_one_rules_out_is_hidden_and_not_passed_on() -> None:
     situation = _situation("cluster scale")
     assert _usual(_filled_in(situation)[0]) == ["Total", "Per AZ"]
