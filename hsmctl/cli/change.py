@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
@@ -25,7 +25,7 @@ from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
-from hsmctl.change.rules.plan import Effect, Plan, finality
+from hsmctl.change.rules.plan import Effect, Plan, confirms, finality
 from hsmctl.change.rules.plan_summary import is_summarized, summarized
 from hsmctl.cli.change_view import CHANGE, CompletedChange, change_document, plan_document, plan_lines, plan_view
 from hsmctl.cli.output import Format
@@ -68,7 +68,7 @@ def changes(function: Callable[..., int]) -> Callable[..., int]:
         click.option(
             "--confirm",
             metavar="XXXXXX",
-            help="Text that confirms the plan, as --dry-run shows it; for an HSM, the end of its cluster's id.",
+            help="Text that confirms the plan, as --dry-run shows it; for an HSM, the end of its id works too.",
         ),
         click.option("--dry-run", is_flag=True, help="Show the plan without changing anything."),
     ):
@@ -140,7 +140,9 @@ def run_change(
     check_preconditions(shown)
     if plan.destructive:
         undo_days = min(step.undo_days for step in plan.steps if step.effect is Effect.DESTROY)
-        confirm(clipped(plan.title), plan.confirmation, options.confirm, f"it {finality(undo_days)}")
+        confirm(
+            clipped(plan.title), plan.confirmation, options.confirm, f"it {finality(undo_days)}", plan.confirming_ids
+        )
     elif plan.confirmed_by:
         confirm(clipped(plan.title), plan.confirmation, options.confirm, "it changes the cluster")
     events = connection.operations.apply(plan, session.playbook(connection, plan.noun))
@@ -164,8 +166,12 @@ def begin(session: Session, options: ChangeOptions) -> None:
     session.check_account()
 
 
-def confirm(what: str, expected: str, typed: str | None, why: str = "it cannot be undone") -> None:
+def confirm(
+    what: str, expected: str, typed: str | None, why: str = "it cannot be undone", ids: Sequence[str] = ()
+) -> None:
     """Ask the user to type `expected`, unless it was `typed` as an option; `why` is the reason for asking.
+
+    The end of one of `ids` is accepted as well.
 
     Raises:
         UsageError: there is no terminal, and `--confirm` was not given.
@@ -179,7 +185,7 @@ def confirm(what: str, expected: str, typed: str | None, why: str = "it cannot b
             sys.stderr.write(f"{what}: {why}. Type {expected} to confirm: ")
             sys.stderr.flush()
             typed = sys.stdin.readline().strip()
-    if typed != expected:
+    if not confirms(typed, expected, ids):
         raise Denied(what, "not confirmed: the typed text does not match", f"type {expected}")
 
 

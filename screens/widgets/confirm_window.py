@@ -41,7 +41,7 @@ from hsmctl.base.errors import HsmctlError, LoginBlocked, PinRefused, Unreachabl
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import counted
-from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition
+from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
 from hsmctl.change.rules.plan_summary import summarized
 
 if TYPE_CHECKING:
@@ -402,9 +402,8 @@ class ConfirmWindow(Window[Plan | None]):
 
     @property
     def _matches(self) -> bool:
-        """Whether the end of the id was typed, or more of it."""
-        typed = self._typed.value.strip()
-        return typed.endswith(self._name_end) and self._deleted_name.endswith(typed)
+        """Whether the end of the id was typed, or more of it, or what confirms the plan on the command line."""
+        return confirms(self._typed.value.strip(), self._name_end, (self._deleted_name, *self._plan.confirming_ids))
 
     def _missing(self) -> Sequence[Input]:
         """Return the fields that must still be filled in."""

@@ -5,13 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
+import pytest
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.screens.stage import opened
 from support.world import ACCOUNT, CLUSTER, NOW, REGION
 from textual.events import Key
 from textual.widgets import Button
 
+from hsmctl.base.errors import Denied
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.cli.change import confirm
 from hsmctl.cluster.rules.actions import ClusterAction
 
 LONG = Plan(
@@ -83,3 +86,14 @@ async def test_the_submit_key_applies_a_plan_only_once_it_could_be_seen() -> Non
         assert not answers
         await stage.pilot.press("ctrl+j")
         await stage.until(lambda: answers == [plan], "the answer")
+
+
+def test_an_hsm_is_confirmed_by_the_end_of_its_id_or_of_its_clusters_here_and_on_the_command_line() -> None:
+    delete = Step(action=ClusterAction.DELETE_HSM, says="", effect=Effect.DESTROY, inputs={"hsm": "hsm-abcdefghijk"})
+    plan = replace(LONG, preconditions=(), steps=(delete,))
+    for typed in (plan.confirmation, "fghijk", "hsm-abcdefghijk"):
+        confirm("remove it", plan.confirmation, typed, ids=plan.confirming_ids)
+    two = replace(plan, steps=(delete, replace(delete, inputs={"hsm": "hsm-bbbbbbbbbbb"})))
+    for refused, typed in ((plan, "ghijk"), (plan, ""), (two, "fghijk")):
+        with pytest.raises(Denied):
+            confirm("remove it", refused.confirmation, typed, ids=refused.confirming_ids)

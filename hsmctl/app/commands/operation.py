@@ -111,7 +111,7 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     for line in _step_lines(session.out.runnable(_shown(found, None))):
         session.out.say(line)
     if found.destructive:
-        confirm(found.plan.title, found.confirmation, options.confirm)
+        confirm(found.plan.title, found.confirmation, options.confirm, ids=found.plan.confirming_ids)
     finished = run_with_progress(session, connection.operations.resume(found.operation_id, playbook, confirmed=True))
     return session.show(CHANGE, completed(session, finished, found.plan), region=found.plan.region)
 

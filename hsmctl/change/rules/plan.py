@@ -22,7 +22,7 @@ If a step can prompt for a password that planning has not asked for, give its `R
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -133,9 +133,24 @@ class Plan:
         return self.confirmed_by or self.target[-CONFIRMED_BY:]
 
     @property
+    def confirming_ids(self) -> tuple[str, ...]:
+        """The ids whose ends confirm it too: that of the one HSM that it deletes, and that of its cluster."""
+        hsm_ids = {step.inputs.get("hsm", "") for step in self.steps if step.effect is Effect.DESTROY}
+        if self.confirmed_by or not hsm_ids or "" in hsm_ids:
+            return ()
+        if len(hsm_ids) == 1:
+            return *hsm_ids, self.target
+        return (self.target,)
+
+    @property
     def permissions(self) -> tuple[str, ...]:
         """Every IAM action the plan calls, sorted."""
         return tuple(sorted({action for step in self.steps for action in step.permissions}))
+
+
+def confirms(typed: str, expected: str, ids: Iterable[str] = ()) -> bool:
+    """Whether a text is the expected one, or the end of one of these ids or names, or more of it."""
+    return typed == expected or any(name.endswith(typed) and typed.endswith(name[-CONFIRMED_BY:]) for name in ids)
 
 
 def finality(undo_days: int) -> str:
