@@ -50,6 +50,7 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.serving import NotServed, hsm_addresses, serving
 from hsmctl.net.expected_clients import ExpectedClients
+from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
@@ -357,7 +358,7 @@ class ClientSetups(Service):
         has_cli = any(component.name == "cli" for component in state.components)
         accepts_clients = bool(cluster.active_hsms) and cluster.state not in _BEFORE_TLS
         if connect_until is not None and has_cli and accepts_clients:
-            return *findings, self._connection_finding(cluster, state.host, findings, connect_until)
+            return *findings, self._connection_finding(cluster, state, findings, connect_until)
         return findings
 
     def plan_configure(self, cluster: Cluster, host: str, pair: CertificatePaths | None = None) -> Plan:
@@ -617,9 +618,10 @@ class ClientSetups(Service):
         )
 
     def _connection_finding(
-        self, cluster: Cluster, host: str, findings: Sequence[ClientFinding], deadline: float
+        self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding], deadline: float
     ) -> ClientFinding:
         """Whether cloudhsm-cli starts on the host and connects to the ACTIVE HSMs; `findings` may explain why not."""
+        host = state.host
         has_tunnel = any(other.component == "cli" and other.what == TUNNEL for other in findings)
 
         def connect() -> int:
@@ -649,6 +651,9 @@ class ClientSetups(Service):
         if connected >= len(cluster.active_hsms):
             if connected < cluster.member_count:
                 says = f"connected to {connected} of {cluster.member_count} ACTIVE or DEGRADED HSMs"
+            else:
+                cli = next(component for component in state.components if component.name == "cli")
+                self.use(NetProbes).remember_connection(cluster, host, _configured_addresses(cli))
             return finding(level=FindingLevel.OK, says=says)
         level = FindingLevel.WARN if connected else FindingLevel.BAD
         return finding(level=level, says=says, fix=self._unconnected_fix(cluster, host, probe))

@@ -7,10 +7,11 @@ Neither that host nor a silent HSM delays the others.
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
 
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each
@@ -18,7 +19,7 @@ from hsmctl.base.settings.clusters import differs_by_cluster
 from hsmctl.connection import Connection, Service
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.probe import ProbeMethod, ProbePair, ProbeResult, ProbeTarget
-from hsmctl.net.rules.past_probe import probes_to_store
+from hsmctl.net.rules.past_probe import connections_to_store, probes_to_store
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 
@@ -70,6 +71,18 @@ class NetProbes(Service):
         hosts_of_others = {*names} - {*self.connection.host_names(cluster_id, names)}
         own_results = [(pair, outcome) for pair, outcome in results if pair.client not in hosts_of_others]
         remember(history, cluster_id, memory, list(probes_to_store(own_results, memory.observations, now)))
+
+    def remember_connection(self, cluster: Cluster, client: str, configured: Collection[str]) -> None:
+        """Store as a passed test that a client, configured with these addresses, has connected to every HSM."""
+        if not self.connection.host_names(cluster, (client,)):
+            return
+        uses_ipv6 = any(":" in address for address in configured)
+        by_hsm = {hsm.hsm_id: hsm.address6 if uses_ipv6 else hsm.address for hsm in cluster.active_hsms}
+        addresses = {hsm_id: address for hsm_id, address in by_hsm.items() if address}
+        history = self.connection.history
+        now = self.clock.now()
+        memory = recall_if_readable(history, cluster.cluster_id, now)
+        remember(history, cluster.cluster_id, memory, connections_to_store(client, addresses, now))
 
     def _prober(self, cluster_id: str) -> TlsProber:
         from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from datetime import datetime
 
 from hsmctl.screens.state.mark_rank import rank
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import age, counted
 from hsmctl.host.rules.probe import ProbeResult
 from hsmctl.net.links import Histories
 from hsmctl.net.rules.finding import FindingCode, NetVerdict, PairResult
@@ -59,7 +60,7 @@ class Reachability:
     """The same paths as a fact of the status."""
     admissions: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     """A caution and hsmctl's own command for each client that the cluster's security group does not allow."""
-    failed_tests: Mapping[tuple[str, str], PastProbe] = field(default_factory=dict)
+    past_tests: Mapping[tuple[str, str], PastProbe] = field(default_factory=dict)
     """The stored ones, by client name and HSM."""
 
     def client_name(self, pair: PairResult) -> str:
@@ -115,9 +116,9 @@ class Reachability:
         """Return the probe's result for this path; None if it was not probed."""
         return self.answers.get((self.client_name(pair), pair.hsm))
 
-    def failed_test(self, pair: PairResult) -> PastProbe | None:
-        """Return the stored test of this path, if it failed."""
-        return self.failed_tests.get((self.client_name(pair), pair.hsm))
+    def past_test(self, pair: PairResult) -> PastProbe | None:
+        """Return the stored test of this path."""
+        return self.past_tests.get((self.client_name(pair), pair.hsm))
 
     def admission(self, pair: PairResult) -> tuple[str, str]:
         """Return a caution about the fix of this path, and hsmctl's own command for it; both may be empty."""
@@ -135,7 +136,9 @@ class Reachability:
     def mark(self, pair: PairResult) -> Mark:
         """Return the symbol of a path: AWS's configuration, or "proved" if a probe confirms it."""
         combined = self.together(pair)
-        if combined is None and (test := self.failed_test(pair)):
+        if combined is None and (test := self.past_test(pair)):
+            if test.verdict is pair.verdict is NetVerdict.REACHABLE:
+                return Mark.PROVED
             return min(pair.verdict.mark, test.verdict.mark, key=rank)
         if combined is None:
             return pair.verdict.mark
@@ -190,16 +193,14 @@ class Reachability:
             more = f" (and {counted(len(others), 'more client')} with problems)"
         return mark, _WORDS[mark], _SENTENCES[mark].format(client_paths[0].name, which) + more
 
-    def summary(self, test_age: str) -> str:
-        """Count the open paths, the test results and the failed requests. `tested` is the age of the test."""
+    def summary(self, now: datetime) -> str:
+        """Count the open paths, the tests and the failed requests."""
         open_count = sum(self.mark(pair) not in (Mark.BAD, Mark.UNREADABLE) for pair in self.pairs)
-        tested = [combined for pair in self.pairs if (combined := self.together(pair))]
-        agreeing = sum(combined.agreement is Agreement.AGREES for combined in tested)
+        tested = [pair for pair in self.pairs if self.together(pair) or self.past_test(pair)]
         text = f"{open_count} of {counted(len(self.pairs), 'path')}"
         if tested:
-            text += f" open. A test {test_age} ago agrees with the configuration on {agreeing} of {len(tested)}."
-        elif any(map(self.failed_test, self.pairs)):
-            text += " open by the AWS configuration and the last test."
+            oldest = min((test.at for test in map(self.past_test, tested) if test), default=now)
+            text += f" open; {len(tested)} tested {age(now, oldest)} ago."
         else:
             text += " allowed by the AWS configuration; not tested."
         down_links = {link.name for links in self.links.values() for link in links if link.state is LinkState.DOWN}

@@ -39,12 +39,12 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import age, counted, shortened
+from hsmctl.base.text_format import counted, shortened
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.finding import PairResult
 from hsmctl.net.rules.past_probe import PastProbe
-from hsmctl.status.rules.client_findings import failed_probes
+from hsmctl.status.rules.client_findings import last_probes
 from hsmctl.status.rules.problem import Cause
 
 _PITCHES = (18, 14, 12, 3, 2)
@@ -210,7 +210,6 @@ class NetScreen(ClusterBaseScreen):
         self._at: datetime | None = None
         self._activity = ""
         self._probed_in = session.epoch
-        self._probed_at = session.connection.clock.now()
         self._error: HsmctlError | None = None
         self._hsm = ""
         """The HSM chosen by the operator; empty shows the worst path of each client."""
@@ -406,7 +405,6 @@ class NetScreen(ClusterBaseScreen):
         targets = probe_targets(cluster, (2223,))
         self._reachability = replace(self._reachability, answers={})
         self._probed_in = self.session.epoch
-        self._probed_at = connection.clock.now()
         self._show_activity("testing")
         try:
             until = connection.clock.monotonic() + PROBE_SECONDS
@@ -425,15 +423,15 @@ class NetScreen(ClusterBaseScreen):
         await self.session.read_stored(cluster)
 
     def show(self) -> None:
-        """Show the tests that failed in another view or a shell."""
-        if self._failed_tests() != self._reachability.failed_tests:
+        """Show the tests of another view, a plan or a shell."""
+        if self._past_tests() != self._reachability.past_tests:
             self._fill()
 
-    def _failed_tests(self) -> dict[tuple[str, str], PastProbe]:
+    def _past_tests(self) -> dict[tuple[str, str], PastProbe]:
         facts = self.fleet.facts(self.cluster)
         if facts is None:
             return {}
-        return {(probe.client, probe.hsm_id): probe for probe in failed_probes(facts)}
+        return {(probe.client, probe.hsm_id): probe for probe in last_probes(facts)}
 
     def on_resize(self) -> None:
         """Make the columns for the new width."""
@@ -446,7 +444,7 @@ class NetScreen(ClusterBaseScreen):
 
     def _fill(self) -> None:
         """Show the result. The panels get their height here, so that moving the cursor needs no layout."""
-        self._reachability = replace(self._reachability, failed_tests=self._failed_tests())
+        self._reachability = replace(self._reachability, past_tests=self._past_tests())
         reachability = self._reachability
         size = self.app.size
         zones = {hsm.hsm_id: hsm.zone for hsm in self.cluster.hsms}
@@ -486,7 +484,7 @@ class NetScreen(ClusterBaseScreen):
                 return verdict_lines(Mark.PENDING, "checking", "Reading the network configuration", room.width)
             return verdict_lines(Mark.UNPROVEN, "not checked", "There is no path to check", room.width)
         note = " and ".join(sorted({f"TCP {pair.port} · IPv{pair.family}" for pair in reachability.pairs}))
-        summary = wrap_spans((SPACE, (reachability.summary(age(now, self._probed_at)), TextRole.MUTED)), room.width)
+        summary = wrap_spans((SPACE, (reachability.summary(now), TextRole.MUTED)), room.width)
         if self._activity:
             shown_note = f"{self._activity}…"
         else:

@@ -21,7 +21,7 @@ from textual.geometry import Size
 from hsmctl.base.command import begins_with_aws
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, instant
 from hsmctl.host.rules.probe import ProbeResult
 from hsmctl.net.rules.acl import denying_rule
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetPath, NetVerdict, PairResult
@@ -271,16 +271,16 @@ def _tested(reachability: Reachability, pair: PairResult) -> str:
         return f"{capital(probe_words(reachability, pair))}, as the configuration predicts."
     if combined:
         return capital(combined.sentence)
-    if test := reachability.failed_test(pair):
-        return f"The last test failed: {test.why}"
+    if test := reachability.past_test(pair):
+        return f"The last test, at {instant(test.at)}, {probe_words(reachability, pair)}: {test.why}"
     return ""
 
 
 def probe_words(reachability: Reachability, pair: PairResult) -> str:
     """Return what the connection test met, in a few words."""
     answer = reachability.answer(pair)
-    if answer is None and reachability.failed_test(pair):
-        return "failed"
+    if answer is None and (test := reachability.past_test(pair)):
+        return "passed" if test.verdict is NetVerdict.REACHABLE else "failed"
     if not isinstance(answer, ProbeResult):
         return "could not test" if answer else "not tested"
     if reachability.mark(pair) is Mark.PROVED:

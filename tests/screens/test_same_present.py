@@ -16,6 +16,7 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.net.explain import load
+from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.state.remember import store
@@ -68,7 +69,16 @@ async def test_a_client_whose_test_failed_at_an_unhealthy_hsm_has_no_tick():
         await stage.sees("unhealthy", "× Network")
         await stage.sees_line("× app1", "test failed")
         await stage.press("5")
-        await stage.sees("× app1", "The last test failed: lost")
+        await stage.sees("× app1", "UTC, failed: lost")
+
+
+async def test_a_host_on_which_cloudhsm_cli_has_just_connected_is_tested():
+    _, cluster, connection = with_network()
+    connection.use(NetProbes).remember_connection(cluster, "app1", [cluster.hsms[0].address])
+    async with staged(connection, SIZE, every=NEVER) as stage:
+        await stage.press("v", "5")
+        await stage.sees("REACHED", "tested 0 s ago")
+        assert "not tested" not in stage.text.lower()
 
 
 async def test_overview_and_sync_follow_the_users_view():

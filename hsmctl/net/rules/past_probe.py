@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
@@ -81,6 +82,19 @@ def probes_to_store(
         probe = _past_probe(pair, outcome, now)
         if pair.target.port == PORTS[0] and _replaces(probe, earlier.get(probe.subject)):
             yield probe.stored()
+
+
+def connections_to_store(client: str, addresses: Mapping[str, str], now: datetime) -> list[Observation]:
+    """What it shows of the paths of a client that cloudhsm-cli there has connected to these addresses of HSMs."""
+    reached = partial(
+        PastProbe,
+        client=client,
+        at=now,
+        verdict=NetVerdict.REACHABLE,
+        answer=ProbeAnswer.OPEN_TLS_SERVER.value,
+        why="cloudhsm-cli connected",
+    )
+    return [reached(hsm_id=hsm_id, address=address).stored() for hsm_id, address in addresses.items()]
 
 
 def _past_probe(pair: ProbePair, outcome: Outcome[ProbeResult], now: datetime) -> PastProbe:

@@ -110,10 +110,16 @@ def of_probes(facts: Facts) -> Iterator[Problem]:
 
 def has_reached_all(facts: Facts, client: str) -> bool:
     """Whether the last probes of a client connected to every active HSM, and not long ago."""
-    probes = [probe for probe in _current_probes(facts) if probe.client == client and facts.at - probe.at <= RECENT]
+    probes = [probe for probe in last_probes(facts) if probe.client == client]
     if not probes or any(probe.verdict is not NetVerdict.REACHABLE for probe in probes):
         return False
     return {hsm.hsm_id for hsm in facts.cluster.active_hsms} <= {probe.hsm_id for probe in probes}
+
+
+def last_probes(facts: Facts) -> list[PastProbe]:
+    """The last probes that connected not long ago, then those that failed, the worst last."""
+    recent = (probe for probe in _current_probes(facts) if facts.at - probe.at <= RECENT)
+    return [*(probe for probe in recent if probe.verdict is NetVerdict.REACHABLE), *reversed(failed_probes(facts))]
 
 
 def failed_probes(facts: Facts) -> list[PastProbe]:
