@@ -375,6 +375,7 @@ class PasswordChanges(Service):
 
         yield from self.use(Admins).act(step, QuorumTopic.USER, change, password=log_in_with)
         breaker.forget(access.cluster_id, Login(user.name, password))
+        breaker.outdate_others(access.cluster_id, Login(user.name, password))
         return {"user": user.name}
 
     def _promote(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:

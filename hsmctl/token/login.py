@@ -30,3 +30,5 @@ class RefusedLogin:
     """A keyed digest of the PIN."""
     source: str = ""
     """For a refusal of the shared state, which has no fingerprint: where the password was read."""
+    is_outdated: bool = False
+    """Whether another PIN of the user has been accepted or set since."""

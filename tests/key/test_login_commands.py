@@ -41,6 +41,14 @@ def test_status_lists_refused_users_with_hsm_and_time(folder: Path) -> None:
     ]
 
 
+def test_status_recovers_when_another_password_is_accepted_and_the_old_one_stays_blocked(folder: Path) -> None:
+    guard = FileBreaker(folder, FakeClock())
+    with guard.gate(Replica(name=HSMS[1], cluster_id=CLUSTER), Login("ops_cu", Secret("the new one")), 1.0):
+        pass
+    assert hsmctl(World(), "login", "status", "-o", "name", folder=folder).out == "app_cu\n"
+    assert guard.has_refused(CLUSTER, Login("ops_cu", Secret("open sesame")))
+
+
 def test_output_contains_nothing_derived_from_a_pin(folder: Path) -> None:
     document = hsmctl(World(), "login", "status", "-o", "json", folder=folder).document
     assert {name for row in document["data"] for name in row} == {"user", "realm", "refused_by", "refused_at"}

@@ -35,7 +35,8 @@ class LoginRow:
 @verb("status", "hsmctl login status")
 def status(session: Session) -> int:
     """List the users whose login failed; hsmctl does not retry their passwords."""
-    return session.show_local(STATUS, _rows(session.local_state.use(RefusedLogins).refused(session.stored)))
+    refused = session.local_state.use(RefusedLogins).refused(session.stored)
+    return session.show_local(STATUS, _rows([login for login in refused if not login.is_outdated]))
 
 
 @verb("reset", "hsmctl login reset", "hsmctl login reset ops_cu")

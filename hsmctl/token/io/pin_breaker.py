@@ -12,8 +12,8 @@ import os
 import secrets
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from functools import cached_property
 from hashlib import sha256
@@ -85,6 +85,7 @@ class FileBreaker:
                 self._store_refusal(attempt, replica)
                 raise
             self._accepted[attempt] = self._clock.monotonic()
+            self.outdate_others(cluster_or_token, login)
 
     def refused(self) -> tuple[RefusedLogin, ...]:
         """The refused logins, oldest first.
@@ -110,9 +111,21 @@ class FileBreaker:
         if refusals := self._refusals_of(cluster_id, login):
             self.reset(refusals)
 
+    def outdate_others(self, cluster_or_token: str, login: Login) -> None:
+        """Note that this is the user's PIN now. The refused ones stay blocked, and are no longer a problem."""
+        own_refusals = self._refusals_of(cluster_or_token, login)
+        others = [known for known in self._of_user(cluster_or_token, login.user) if known not in own_refusals]
+        if all(known.is_outdated for known in others):
+            return
+        with suppress(Unreachable), self._files_lock():  # a full disk must not undo a login
+            self._write([replace(known, is_outdated=True) if known in others else known for known in self.refused()])
+
+    def _of_user(self, cluster_or_token: str, user: str) -> list[RefusedLogin]:
+        whose = (cluster_or_token, user.lower())
+        return [known for known in self.refused() if (known.cluster_or_token, known.user.lower()) == whose]
+
     def _refusals_of(self, cluster_id: str, login: Login) -> list[RefusedLogin]:
-        whose = (cluster_id, login.user.lower())
-        refusals = [known for known in self.refused() if (known.cluster_or_token, known.user.lower()) == whose]
+        refusals = self._of_user(cluster_id, login.user)
         return [known for known in refusals if known.fingerprint == login.password.fingerprint(self._key)]
 
     @cached_property
@@ -172,7 +185,10 @@ class FileBreaker:
 
     def _write(self, logins: Sequence[RefusedLogin]) -> None:
         rows = [_stored(each) for each in logins]
-        write_private(self._path, json.dumps({"v": VERSION, "refused": rows}, indent=1).encode())
+        document = {"v": VERSION, "refused": rows}
+        if outdated := [position for position, login in enumerate(logins) if login.is_outdated]:
+            document["outdated"] = outdated  # beside the rows, in which earlier releases allow no other field
+        write_private(self._path, json.dumps(document, indent=1).encode())
         for marker in self._markers():
             marker.unlink()
 
@@ -244,7 +260,7 @@ def _marked(marker: Path) -> RefusedLogin:
 def _stored(login: RefusedLogin) -> dict[str, str]:
     """A refusal as the file has it."""
     row = {**asdict(login), "at": login.at.isoformat()}
-    del row["source"]
+    del row["source"], row["is_outdated"]
     return {"realm": row.pop("cluster_or_token"), **row}
 
 
@@ -263,7 +279,9 @@ def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
                 f"its format is {document['v']}; this version of hsmctl supports up to {VERSION}",
                 "update hsmctl",
             )
-        return tuple(map(_restored, document["refused"]))
+        outdated = document.get("outdated", ())
+        logins = enumerate(map(_restored, document["refused"]))
+        return tuple(replace(login, is_outdated=position in outdated) for position, login in logins)
     except (KeyError, TypeError, ValueError) as error:
         raise Conflict(
             str(path),
