@@ -84,6 +84,8 @@ class Connection:
     """The passwords that reading needs."""
     answers: SecretCache = field(default_factory=SecretCache, repr=False)
     """Secrets typed for a change; the UI forgets them when the change has ended."""
+    known_password: Callable[[str, str], Source | None] | None = field(default=None, repr=False)
+    """Finds, by cluster id and user, a password that need not be typed although the context does not name it."""
     outside: dict[Callable[..., Any], Any] = field(default_factory=dict, repr=False)
     """Adapters that stand in for those of these classes; tests give fakes."""
     _parts: dict[Callable[..., Any], Any] = field(default_factory=dict, init=False, repr=False)
@@ -698,6 +700,9 @@ class Connection:
         if source.kind is not SourceKind.PROMPT or not cluster:
             return cache.of(source, prompt, self._asker(source))
         cluster_id = _id_of(cluster)
+        is_existing = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
+        if is_existing and self.known_password and (known := self.known_password(cluster_id, prompt.owner)):
+            return cache.of(known, prompt, self.ask)
         return cache.of(_typed_for(cluster_id), prompt, lambda _: self.ask(self._naming_cluster(prompt, cluster_id)))
 
     def _naming_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.context_session import ContextSession
@@ -12,10 +13,21 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.sync_check import CheckOptions
 
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.base.secret import Source
+    from hsmctl.connection import Connection
 
 
 class LabSession(ContextSession):
     """Readings that were under way when the lab stopped end as that one problem too."""
+
+    def __init__(self, connection: Connection, publish: Callable[[FleetState], None]) -> None:
+        super().__init__(connection, publish)
+        connection.known_password = self._known_password
+
+    def _known_password(self, cluster_id: str, user: str) -> Source | None:
+        from hsmctl.lab_client.lab_passwords import LabPasswords
+
+        return self.connection.use(LabPasswords).source(cluster_id, user)
 
     async def look(self) -> None:
         """Read the clusters, or report that the lab is stopped."""
