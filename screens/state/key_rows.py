@@ -20,6 +20,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, UNKNOWN
@@ -32,6 +33,7 @@ from hsmctl.key.rules.lint import KeyRecords, LintOptions, judge
 from hsmctl.key.rules.lint_rules import Doubt, Violation
 from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.state.rules.past_check import Cell
+from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
@@ -88,9 +90,21 @@ _NOT_LISTED = KeySync(
     "Unknown whether every HSM has it",
     "The check uses cloudhsm-cli, which lists only keys",
 )
+_CLI = "Reported by cloudhsm-cli"
+_MISSING = KeySync(Mark.BAD, "not on every HSM", "Missing on at least one HSM", _CLI)
+_COPYING = KeySync(Mark.PENDING, "being copied", "It is new, and AWS is copying it to the other HSMs", _CLI)
+_NEW_OR_MISSING = KeySync(Mark.UNREADABLE, "not on every HSM", "Not on every HSM, perhaps because it is new")
 _NO_KEYS = (ObjectClass.CERTIFICATE, ObjectClass.DATA)
 NOT_COMPARED = KeySync(Mark.REPORTED, "no findings", "")
 """A token outside a cluster need not have the keys of any other, so its keys lack nothing until they are compared."""
+
+
+class CliListing(NamedTuple):
+    """What cloudhsm-cli reports of the keys."""
+
+    reports: Reports
+    connected: int
+    """To how many HSMs its host was connected."""
 
 
 class KeyRow(NamedTuple):
@@ -186,14 +200,14 @@ def list_token_keys(connection: Connection, name: str) -> Listing:
     return connection.use(Keys).list([connection.token(name)], seconds=_LISTING_SECONDS)
 
 
-def read_reports(connection: Connection, replica: Replica) -> Reports:
+def read_reports(connection: Connection, replica: Replica) -> CliListing:
     """Ask cloudhsm-cli for owners, sharing and quorum values.
 
     Raises:
         HsmctlError: it could not be asked.
     """
-    with connection.use(ClusterKeys).session(replica, REPORT_SECONDS) as (_, session):
-        return reports_of(session.keys()[0])
+    with connection.use(ClusterKeys).session(replica, REPORT_SECONDS) as (console, session):
+        return CliListing(reports_of(session.keys()[0]), len(console.hsms()))
 
 
 def lint_mark(violation: Violation) -> Mark:
@@ -204,10 +218,16 @@ def lint_mark(violation: Violation) -> Mark:
 
 
 def key_rows(
-    connection: Connection, cluster: Cluster | None, listing: Listing, check: SyncCheck, reports: Reports | None
+    connection: Connection,
+    cluster: Cluster | None,
+    listing: Listing,
+    check: SyncCheck,
+    cli: CliListing | None,
+    problems: Sequence[Problem] = (),
 ) -> KeyRows:
     """Join the listing with the last check and with cloudhsm-cli's reports. Keys that only other HSMs have count."""
     keys = listing.inventory.keys
+    reports = cli.reports if cli else None
     hsm_ids: list[str] = []
     unchecked = NOT_COMPARED
     if cluster:
@@ -234,6 +254,9 @@ def key_rows(
     noun = "HSM" if compared_hsms else "token"
     sync_by_cells: dict[tuple[Cell, ...], KeySync] = {}  # most keys have the same cells
 
+    causes = {name: problem.cause for problem in problems if problem.details for name in problem.details.references}
+    was_just_listed = bool(evidence and evidence.keys is not None and check.at and now - check.at < SETTLED)
+
     def sync_of(key: Key, report: ReportedKey | None) -> KeySync:
         if row := compared.get(key.identity):
             if row.cells not in sync_by_cells:
@@ -244,10 +267,21 @@ def key_rows(
         if key.identity.object_class in _NO_KEYS and (evidence or check.through_host):
             return _NOT_LISTED
         checked_report = only_match(key, checked_reports)
-        if evidence and checked_report:
-            return _of_report(checked_report) or _of_coverage(checked_report, evidence)
-        if report:
-            return _of_report(report) or unchecked
+        if evidence and checked_report and not evidence.is_new(checked_report):
+            return _of_report(checked_report, _MISSING) or _of_coverage(checked_report, evidence)
+        if report is None:
+            return unchecked
+        cause = causes.get(report.reference)
+        if cause is Cause.MISSING:
+            partial = _MISSING
+        elif cause is Cause.COPYING or was_just_listed:
+            partial = _COPYING
+        else:
+            partial = _NEW_OR_MISSING
+        if difference := _of_report(report, partial):
+            return difference
+        if cli and cluster and report.coverage == FULL and cli.connected == len(cluster.active_hsms) == len(hsm_ids):
+            return _everywhere(cli.connected, _CLI)
         return unchecked
 
     def row_of(group: KeyGroup) -> KeyRow:
@@ -320,30 +354,27 @@ def _of_comparison(row: ComparedKey, names: Sequence[str], noun: str) -> KeySync
     return _everywhere(len(names), how, noun)
 
 
-def _of_report(report: ReportedKey) -> KeySync | None:
-    """Return the difference that cloudhsm-cli reports. That it reports none proves nothing about other HSMs."""
-    source = "Reported by cloudhsm-cli"
+def _of_report(report: ReportedKey, partial: KeySync) -> KeySync | None:
+    """Return the difference that cloudhsm-cli reports; `partial` is what it means that an HSM lacks the key."""
     if report.coverage not in (FULL, SESSION, UNKNOWN):
-        return KeySync(Mark.BAD, "not on every HSM", "Missing on at least one HSM", source)
+        return partial
     names = list(report.differing)
     if any(coverage not in (FULL, UNKNOWN) for coverage in report.shared.values()):
         names.append("sharing")
     if names:
         if "key-check-value" in names:
-            return KeySync(Mark.DIFFERENT, "different value", "Different key value on at least one HSM", source)
-        return KeySync(Mark.ATTRIBUTES, "attributes differ", f"The HSMs differ in {', '.join(names)}", source)
+            return KeySync(Mark.DIFFERENT, "different value", "Different key value on at least one HSM", _CLI)
+        return KeySync(Mark.ATTRIBUTES, "attributes differ", f"The HSMs differ in {', '.join(names)}", _CLI)
     return None
 
 
 def _of_coverage(report: ReportedKey, evidence: ClusterEvidence) -> KeySync:
     if report.coverage != FULL:
-        return KeySync(
-            Mark.UNREADABLE, "sync unknown", f"Its coverage is {report.coverage}", "Reported by cloudhsm-cli"
-        )
+        return KeySync(Mark.UNREADABLE, "sync unknown", f"Its coverage is {report.coverage}", _CLI)
     if evidence.sees_every_hsm:
-        return _everywhere(len(evidence.active), "Reported by cloudhsm-cli")
+        return _everywhere(len(evidence.active), _CLI)
     says = f"On the HSMs that {evidence.host} is connected to, which may not be all"
-    return KeySync(Mark.UNREADABLE, "unknown on some HSMs", says, "Reported by cloudhsm-cli")
+    return KeySync(Mark.UNREADABLE, "unknown on some HSMs", says, _CLI)
 
 
 def _everywhere(count: int, source: str, noun: str = "HSM") -> KeySync:

@@ -9,10 +9,11 @@ from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
-from hsmctl.screens.state.command_list import CHECK, FILTER, SYNC
+from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.key_rows import (
     REPORT_SECONDS,
+    CliListing,
     KeyRow,
     KeyRows,
     key_rows,
@@ -32,7 +33,7 @@ from hsmctl.screens.views.unavailable_command import read_line, why_refused
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, apart
 from hsmctl.screens.widgets.facts import marked, section
-from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.table import RowProperties, Table
 from textual import work
 from textual.geometry import Size
@@ -51,9 +52,10 @@ from hsmctl.key.rules.key_conditions import (
     unknown_conditions,
     unreported_attributes,
 )
-from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Key, text
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris, pair_uri
 
 
@@ -153,22 +155,34 @@ _NO_KEY_ON_TOKEN = (
 _COUNTS = (
     (Mark.BAD, "failed", (Mark.BAD, Mark.DIFFERENT)),
     (Mark.ATTENTION, "with warnings", (Mark.ATTENTION, Mark.ATTRIBUTES, Mark.PARTIAL)),
-    (Mark.UNPROVEN, "not checked", (Mark.UNPROVEN, Mark.UNREADABLE, Mark.PENDING)),
-    (Mark.REPORTED, "passed", (Mark.REPORTED,)),
+    (Mark.UNPROVEN, "not checked", (Mark.UNPROVEN, Mark.UNREADABLE)),
+    (Mark.PENDING, "being copied", (Mark.PENDING,)),
 )
 _KINDS = {"secret": "secret key", "private": "private key", "public": "public key", "data": "data object"}
 
 
 def _name(row: KeyRow) -> Spans:
+    if row.mark.tone is Tone.GOOD and row.is_disabled:
+        return ((f"– {row.key.identity}", TextRole.MUTED),)
     return sign(row.mark), (f" {row.key.identity}", TextRole.PLAIN)
 
 
 def _status(row: KeyRow) -> Spans:
+    """Name only the exceptions; the verdict says what holds for all other keys."""
     if row.mark.tone is Tone.GOOD:
-        status_role = TextRole.MUTED
-    else:
-        status_role = role(row.mark)
-    return ((row.status, status_role),)
+        return ()
+    return ((row.status, role(row.mark)),)
+
+
+def _scope(listing: Listing) -> str:
+    """Count the keys as AWS and the sync check do."""
+    inventory = listing.inventory
+    key_count = sum(key.identity.object_class in POSSIBLE_USES for key in inventory.keys)
+    total = None
+    if inventory.total is not None:
+        total = inventory.total - len(inventory.keys) + key_count
+    unlisted = None if listing.replica.cluster_id else ()
+    return KeyScope.of(key_count, (), unlisted, total).line
 
 
 def _owner(row: KeyRow) -> str:
@@ -268,7 +282,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK, *REPORTS, TEST_TOKEN)
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, IMPORT, USE, ROTATE, DELETE, EXPORT, FILTER)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, DESCRIBE, DELETE, IMPORT, ROTATE, EXPORT, FILTER)
     split = "-beside"
     own: OwnData[Listing]
 
@@ -276,7 +290,7 @@ class KeyScreen(ClusterOrTokenScreen):
         self._rows = KeyRows()
         self._joined: tuple[object, object] = None, None
         """The results of the check that the rows show."""
-        self._reports: Reports | HsmctlError | None = None
+        self._reports: CliListing | HsmctlError | None = None
         self._reported_in: int | None = None
         """The epoch in which cloudhsm-cli was asked. It is slow, so only a change or `r` asks it again."""
         self.keys_table: Table[KeyRow] = Table(_COLUMNS, lambda row: (row.key.identity, row.key.material), id="keys")
@@ -293,6 +307,9 @@ class KeyScreen(ClusterOrTokenScreen):
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """The commands in the key line; without a key, those that make one."""
+        row = self.keys_table.current
+        if row and (row.violations or row.sync.differs):
+            return FIX, *self.main_commands
         if self.keys_table.rows.items:
             return self.main_commands
         return GENERATE, IMPORT
@@ -343,7 +360,8 @@ class KeyScreen(ClusterOrTokenScreen):
             return f"{len(marked_rows):,} marked · {super().list_note(shown, total)}"
         if shown < total:
             return super().list_note(shown, total)
-        return ", ".join(counted(count, _KINDS.get(kind, kind)) for kind, count in self._rows.kinds.most_common(3))
+        note = ", ".join(counted(count, _KINDS.get(kind, kind)) for kind, count in self._rows.kinds.most_common(3))
+        return f"{note} (a pair is 2 keys)" if self._rows.kinds["pair"] else note
 
     def describe(self, width: int) -> Description | None:
         """Details of the selected key with all its attributes, or the error."""
@@ -538,7 +556,8 @@ class KeyScreen(ClusterOrTokenScreen):
         check = self.check
         reports = None if isinstance(self._reports, HsmctlError) else self._reports
         self._joined = check.judgement, check.coverage
-        join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports)
+        problems = self.cluster_problems()
+        join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports, problems)
         try:
             self._rows = await call(join, seconds=_LISTING_SECONDS)
         except HsmctlError as error:
@@ -553,7 +572,8 @@ class KeyScreen(ClusterOrTokenScreen):
         rows = self._rows
         inventory = listing.inventory
         counts = [(mark, word, sum(rows.marks[row_mark] for row_mark in marks)) for mark, word, marks in _COUNTS]
-        (_, _, failed), (_, _, warned), (_, _, unchecked), _ = counts
+        (_, _, failed), (_, _, warned), (_, _, unchecked), (_, _, copying) = counts
+        is_asking = any(worker.group == "reports" and not worker.is_finished for worker in self.workers)
         holders = "HSMs" if self.cluster else "tokens"
         if rows.differing:
             verdict = Mark.BAD, "not in sync", f"The {holders} differ in {counted(rows.differing, 'key')}"
@@ -568,27 +588,24 @@ class KeyScreen(ClusterOrTokenScreen):
         elif rows.left_out and rows.left_out == unchecked:
             says = f"Every HSM has these keys; {counted(rows.left_out, 'other object')} not compared"
             verdict = Mark.REPORTED, "passed", says
-        elif unchecked and self.check.running:
+        elif unchecked and (self.check.running or is_asking):
             verdict = Mark.PENDING, "checking", "Checking that every HSM has every key"
         elif unchecked:
             verdict = Mark.UNPROVEN, "not checked", "Press c to check that every HSM has every key."
+        elif copying:
+            verdict = Mark.PENDING, "copying", f"AWS is still copying {counted(copying, 'new key')}"
         elif rows.rows:
             verdict = Mark.REPORTED, "passed", "Every HSM has these keys"
         elif inventory.keys:
             verdict = Mark.PENDING, "reading", "Reading the keys"
         else:
             verdict = Mark.UNPROVEN, "empty", "No keys"
-        total = ""
-        if inventory.total not in (None, len(inventory.keys)):
-            total = f" of {inventory.total:,}"
-        source = (f"{len(inventory.keys):,}{total} listed on {listing.replica.name}", TextRole.MUTED)
         tally = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
-        if width >= 100 or len(tally) < 7:
-            tally = apart(tally, (source,), width)
-        return [*verdict_lines(*verdict, width), tally]
+        scope = (SPACE, (_scope(listing), TextRole.MUTED))
+        return [*verdict_lines(*verdict, width), apart(scope, tally, width) if tally else scope]
 
     def _passed_on_token(self) -> str:
-        says = f"{counted(len(self._rows.rows), 'key')} passed the rules for keys"
+        says = "All passed the rules for keys"
         if self.check.running:
             return f"{says}; comparing the tokens"
         if len(self.session.tokens) > 1 and not self.check.complete:

@@ -5,21 +5,22 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.state.key_rows import key_rows, list_keys
+from hsmctl.screens.state.key_rows import CliListing, key_rows, list_keys
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.views.key_details import key_lines
 from support.screens.stage import opened
-from support.world import CLUSTER, HSMS, World, aes, made_keys, three_hsms
+from support.world import CLUSTER, HSMS, NOW, World, aes, made_keys, three_hsms
 from textual.events import Paste
 
 from hsmctl.app import forms
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.sharing import reports_of
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyAge
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
@@ -49,7 +50,7 @@ async def test_the_browser_says_who_saw_what_where() -> None:
     world.tokens.hidden = 7
     async with opened(world) as stage:
         await stage.press("K")
-        await stage.sees("Keys visible to crypto_user", f"5 of 12 listed on {HSMS[0]}")
+        await stage.sees("Keys visible to crypto_user", "Covers 5 of 12 keys")
         await stage.sees("db-kek-000")
 
 
@@ -91,7 +92,8 @@ async def test_the_next_replica_answers_for_a_dead_one() -> None:
     world.tokens.errors[HSMS[0]] = Unreachable(HSMS[0], "no answer", "hsmctl lab status")
     async with opened(world) as stage:
         await stage.press("K")
-        await stage.sees(f"on {HSMS[1]}")
+        await stage.sees("db-kek-000")
+        assert stage.app.current_screen.own.value.replica.name == HSMS[1]
 
 
 async def test_nothing_readable_teaches_why() -> None:
@@ -109,8 +111,9 @@ async def test_a_pair_is_one_row_and_is_deleted_as_a_whole() -> None:
     pair = made_keys(KeySpec(kind=KeyKind.RSA, size="2048", label=b"tls", key_id=b"1"))
     async with opened(World(pair), size=(120, 40)) as stage:
         await stage.press("K")
-        await stage.sees_line("✓ tls", "RSA-2048", "pair", "sign", "on all 3 HSMs")
-        await stage.sees("1 pair", "Key pair")
+        await stage.sees_line("✓ tls", "RSA-2048", "pair", "sign")
+        assert "on all 3 HSMs" not in stage.text
+        await stage.sees("Covers all 2 keys", "1 pair (a pair is 2 keys)", "Key pair")
         values = stage.app.current_screen.form_values
         assert len(values(forms.form(("key", "delete")))["keys"]) == 2
         assert "type=private" in values(forms.form(("key", "rotate")))["key"][0]
@@ -125,7 +128,7 @@ async def test_the_worst_key_is_first_and_f_opens_its_fix() -> None:
     world.tokens.held[HSMS[1]].pop()
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("K")
-        await stage.sees("NOT IN SYNC", "1 passed")
+        await stage.sees("NOT IN SYNC", "2 failed")
         screen = stage.app.current_screen
         assert [row.status for row in screen.table.rows.items] == ["not on every HSM", "extractable", "on all 3 HSMs"]
         await stage.press("f")
@@ -168,10 +171,42 @@ def test_a_real_cluster_has_a_key_everywhere_only_by_a_check_that_saw_every_hsm(
     report = CoverageReport(evidence=evidence, findings=(), verdict=SyncVerdict.UNKNOWN, scope="", full_scope=False)
     check = SyncCheck(coverage=report if connected else None)
     listing = list_keys(connection, three_hsms(), check)
-    (row,) = key_rows(connection, three_hsms(), listing, check, reports_of([reported])).rows
+    (row,) = key_rows(connection, three_hsms(), listing, check, CliListing(reports_of([reported]), 2)).rows
     assert (listing.replica.name, row.status) == ("own", status)
     words = " ".join(text for line in key_lines(row, 50, checked="", no_report="") for text, _ in line).split()
     assert {"ops", "pay", "0x1c"} <= set(words)
+
+
+@pytest.mark.parametrize(
+    ("coverage", "listed_before", "mark"),
+    [
+        ("full", None, Mark.REPORTED),
+        ("inconsistent", None, Mark.UNREADABLE),
+        ("inconsistent", "no key", Mark.PENDING),
+        ("inconsistent", "a new key", Mark.PENDING),
+        ("inconsistent", "an old key", Mark.BAD),
+    ],
+)
+def test_only_a_key_that_is_known_to_be_overdue_has_failed(coverage, listed_before, mark) -> None:
+    reported = ReportedKey(
+        reference="0x1", label="kek", object_class="secret-key", coverage=coverage, attributes={"id": b"kek".hex()}
+    )
+    keys = () if listed_before == "no key" else (reported,)
+    ages = {"0x1": KeyAge(made_at=NOW)} if listed_before == "a new key" else {}
+    evidence = ClusterEvidence(cluster_id=CLUSTER, active=tuple(HSMS), at=NOW, connected=3, keys=keys, ages=ages)
+    report = CoverageReport(evidence=evidence, findings=(), verdict=SyncVerdict.UNKNOWN, scope="", full_scope=False)
+    check = SyncCheck(coverage=report, at=NOW) if listed_before else SyncCheck()
+    connection = World([aes("kek")]).hsmctl()
+    listing = list_keys(connection, three_hsms(), check)
+    (row,) = key_rows(connection, three_hsms(), listing, check, CliListing(reports_of([reported]), 3)).rows
+    assert row.mark is mark
+
+
+async def test_a_small_terminal_shows_twelve_keys_and_a_disabled_one_has_no_tick() -> None:
+    disabled = replace(aes("a-off"), attributes=frozenset({"sensitive"}))
+    async with opened(World([disabled, *(aes(f"kek-{number:02}") for number in range(20))])) as stage:
+        await stage.press("K")
+        await stage.sees("PASSED", "– a-off", "✓ kek-11")
 
 
 async def test_a_certificate_that_cloudhsm_cli_cannot_list_is_not_compared_and_the_keys_pass() -> None:

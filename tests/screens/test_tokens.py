@@ -63,7 +63,7 @@ def test_aws_is_left_alone_only_where_no_setting_speaks_of_it(settings, only_tok
 async def test_a_context_with_one_token_opens_on_its_keys_and_never_asks_aws() -> None:
     _, connection = without_aws(DEV)
     async with staged(connection, every=NEVER, start_on="overview") as stage:
-        await stage.sees("soft › dev", "desk-key", "2 keys passed the rules for keys")
+        await stage.sees("soft › dev", "desk-key", "All passed the rules for keys", "Covers all 2 keys")
         assert "every HSM" not in stage.text
         await stage.press("n")
         await stage.sees("Network cannot be shown: the context has only tokens")
