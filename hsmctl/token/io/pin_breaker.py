@@ -18,6 +18,7 @@ from datetime import UTC, datetime
 from functools import cached_property
 from hashlib import sha256
 from pathlib import Path
+from typing import Any
 from urllib.parse import quote, unquote
 
 from hsmctl.base.clock import Clock
@@ -264,8 +265,8 @@ def _stored(login: RefusedLogin) -> dict[str, str]:
     return {"realm": row.pop("cluster_or_token"), **row}
 
 
-def _restored(stored: Mapping[str, str]) -> RefusedLogin:
-    row = {**stored}
+def _restored(stored: Mapping[str, Any], *, is_outdated: bool) -> RefusedLogin:
+    row = {**stored, "is_outdated": is_outdated}
     return RefusedLogin(cluster_or_token=row.pop("realm"), at=datetime.fromisoformat(row.pop("at")), **row)
 
 
@@ -280,8 +281,7 @@ def _parse_refused(data: bytes, path: Path) -> tuple[RefusedLogin, ...]:
                 "update hsmctl",
             )
         outdated = document.get("outdated", ())
-        logins = enumerate(map(_restored, document["refused"]))
-        return tuple(replace(login, is_outdated=position in outdated) for position, login in logins)
+        return tuple(_restored(row, is_outdated=place in outdated) for place, row in enumerate(document["refused"]))
     except (KeyError, TypeError, ValueError) as error:
         raise Conflict(
             str(path),
