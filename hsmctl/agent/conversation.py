@@ -39,6 +39,8 @@ class Conversation:
     """Held during every call into the module, and only then; it is acquired many times."""
     hsm_id: str | None = None
     """The HSM's id, if this is an HSM."""
+    on_request: Callable[[Mapping[str, Any]], None] = lambda _request: None
+    """Sees each request before it is answered."""
     closed: bool = field(default=False, init=False)
     """Whether the conversation is over."""
     limit: int = field(default=LOGIN_LIMIT, init=False)
@@ -48,6 +50,7 @@ class Conversation:
 
     def answer(self, request: Mapping[str, Any]) -> Iterator[dict[str, object]]:
         """The replies to one request; raises Malformed for an invalid request."""
+        self.on_request(request)
         number = request.get("id")
         try:
             replies = self._replies(request)

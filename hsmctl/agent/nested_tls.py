@@ -58,6 +58,10 @@ class Stream:
             rest = rest[self._inner.write(rest) :]
         self._send()
 
+    def set_deadline(self, deadline: float) -> None:
+        """Replace the deadline."""
+        self.deadline = deadline
+
     def error_output(self) -> str:
         """Nothing: the other side's standard error does not come with the stream."""
         return ""

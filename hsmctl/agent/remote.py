@@ -27,6 +27,7 @@ from hsmctl.agent.operations_object import WITHOUT_PACKAGE
 
 _GRACE_SECONDS = 3.0
 """How long a call into the library may go on once nobody waits for its result."""
+_hung_up = threading.Event()
 _load_package_once = cache(load_package)
 
 
@@ -46,7 +47,9 @@ def main(header: Mapping[str, Any], read_exactly: ReadExactly) -> None:
 
     def converse(module: Module) -> Conversation:
         operations = {name: partial(_run_operation, name) for name in OPERATIONS}
-        return Conversation(module, version=header["version"], operations=operations, listings=LISTINGS)
+        return Conversation(
+            module, version=header["version"], operations=operations, listings=LISTINGS, on_request=live_until_deadline
+        )
 
     answer_requests(read_exactly, reserve_output(), lambda: _start(header["module"], header["parameters"]), converse)
 
@@ -60,10 +63,17 @@ def limit_lifetime(seconds: float) -> None:
     threading.Thread(target=_end_after_hangup, daemon=True).start()
 
 
+def live_until_deadline(request: Mapping[str, Any]) -> None:
+    """Move the end of `limit_lifetime` to the deadline of a request."""
+    if not _hung_up.is_set():
+        signal.setitimer(signal.ITIMER_REAL, request["deadline_ms"] / 1000 + _GRACE_SECONDS)
+
+
 def _end_after_hangup() -> None:
     hangup = select.poll()
     hangup.register(0, getattr(select, "POLLRDHUP", select.POLLHUP))  # only Linux has the first
     hangup.poll()
+    _hung_up.set()
     signal.setitimer(signal.ITIMER_REAL, _GRACE_SECONDS)
 
 

@@ -291,6 +291,8 @@ def _typed_format(arguments: Sequence[str]) -> Format:
     found = Format.TABLE
     for word, after in zip(arguments, [*arguments, ""][1:], strict=True):
         value = after if word in ("-o", "--output") else word.removeprefix("--output=").removeprefix("-o")
+        if word == "--":
+            break
         if word.startswith(("-o", "--output")) and value in list(Format):
             found = Format(value)
     return found

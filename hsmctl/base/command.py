@@ -50,6 +50,10 @@ class Blank(str):
     __slots__ = ()
 
 
+PROGRAM_FOLLOWS = Blank("--")
+"""Among the arguments of a command, this stands before another program's words."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShellContext:
     """What a command needs in a shell to reach the same context, account and region as the run that suggests it."""
@@ -306,6 +310,9 @@ def _words(
     all_options.update({option: options[option] for option in _CONTEXT_OPTIONS if options.get(option)})
     if options.get("--context"):
         all_options["--lab"] = False
+    for index, argument in enumerate(arguments):
+        if argument is PROGRAM_FOLLOWS:
+            return [*arguments[:index], *_option_words(all_options), *arguments[index:]]
     if any(map(_looks_like_option, arguments)):
         return [*_option_words(all_options), "--", *arguments]
     return [*arguments, *_option_words(all_options)]

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
+from itertools import takewhile
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar, cast
 
 import click
+from click.core import ParameterSource
 
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
@@ -26,6 +28,7 @@ F = TypeVar("F", bound=Callable[..., object])
 
 
 _CLUSTER = "--cluster"
+_PROGRAM_LINE = "hsmctl.program_line"
 _AS_OPTION: Mapping[str, str] = {"cluster": _CLUSTER, "clusters": _CLUSTER, "out": "--out"}
 """Arguments that can be given as an option too."""
 
@@ -76,6 +79,31 @@ def overrides_check(parameter: click.Parameter) -> bool:
 def is_rare(parameter: click.Parameter) -> bool:
     """Whether help and forms fold this parameter away. A refusal names the option that overrides it."""
     return isinstance(parameter, Rare) or overrides_check(parameter)
+
+
+class ProgramLine(click.Argument):
+    """The words after `--`: another program with its arguments. `Verb` takes them off before click parses the rest."""
+
+    def __init__(self, names: Sequence[str]) -> None:
+        super().__init__(names, nargs=-1, required=False, metavar="[-- COMMAND...]")
+
+    def take_off(self, ctx: click.Context, words: Sequence[str]) -> list[str]:
+        """Keep the program's words, and return those of hsmctl."""
+        own_words = list(takewhile(lambda word: word != "--", words))
+        ctx.meta[_PROGRAM_LINE] = words[len(own_words) + 1 :]
+        return own_words
+
+    def add_to_parser(self, parser: object, ctx: click.Context) -> None:
+        """Add nothing: the parser never sees these words."""
+
+    def consume_value(self, ctx: click.Context, opts: object) -> tuple[tuple[str, ...], ParameterSource]:  # noqa: ARG002 - click's signature
+        """The words that were taken off."""
+        return program_words(ctx), ParameterSource.COMMANDLINE
+
+
+def program_words(ctx: click.Context) -> tuple[str, ...]:
+    """What a `ProgramLine` has taken off this command line."""
+    return tuple(ctx.meta.get(_PROGRAM_LINE, ()))
 
 
 class TimeLimit(Rare):

@@ -20,13 +20,14 @@ from click.core import ParameterSource
 
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.alarm import stopped_after
-from hsmctl.base.command import Command, OptionValue
+from hsmctl.base.command import PROGRAM_FOLLOWS, Command, OptionValue
 from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.cli.command_files import checked_files
 from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
     CLUSTER_NAME,
     Completed,
+    ProgramLine,
     Rare,
     TimeLimit,
     current_names,
@@ -35,6 +36,7 @@ from hsmctl.cli.parameters import (
     named_for_help,
     other_way,
     overrides_check,
+    program_words,
 )
 from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.time_options import Seconds
@@ -87,6 +89,9 @@ class Verb(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the command line, and keep it for a suggestion to repeat it."""
+        for parameter in self.params:
+            if isinstance(parameter, ProgramLine):
+                args = parameter.take_off(ctx, args)
         self.choose_way(ctx, args)
         try:
             if isinstance(ctx.obj, Session) and not ctx.resilient_parsing:
@@ -115,6 +120,8 @@ class Verb(click.Command):
                 options[parameter.secondary_opts[0]] = True
             else:
                 options[current_names(parameter)[-1]] = parameter.is_flag or words
+        if program := program_words(ctx):
+            arguments += (PROGRAM_FOLLOWS, *program)
         return Command(ctx.command_path.partition(" ")[2], *arguments, cluster=cluster, options=options)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:

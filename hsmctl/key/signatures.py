@@ -158,17 +158,32 @@ def _token_input(
     if not signing.token_hashes:
         return signature_input(signing, parts, prehashed=options.prehashed)
     if most := _longest_input(token, signing):
-        data = at_most(parts, most)
-        if len(data) > most:
-            why = f"{signing.algorithm} takes at most {most:,} bytes on this token"
-            raise UsageError("the data is too long", why, "use the file's checksum instead: sha256sum FILE")
-        return data
+        return _whole_data(signing, parts, most)
     rest = iter(parts)
     first = next(rest, b"")
     second = next(rest, None)
     if second is None:
         return first
     return chain((first, second), rest)
+
+
+def single_input(token: Token, signing: Signing, data: bytes) -> bytes:
+    """What the token gets to sign this data with RSA, ECDSA or EdDSA.
+
+    Raises:
+        UsageError: The data is too long for EdDSA on this token.
+    """
+    if signing.token_hashes:
+        return _whole_data(signing, [data], _longest_input(token, signing))
+    return signature_input(signing, [data], prehashed=False)
+
+
+def _whole_data(signing: Signing, parts: Iterable[bytes], most: int) -> bytes:
+    data = at_most(parts, most)
+    if len(data) > most:
+        why = f"{signing.algorithm} takes at most {most:,} bytes on this token"
+        raise UsageError("the data is too long", why, "use the file's checksum instead: sha256sum FILE")
+    return data
 
 
 def _longest_input(token: Token, signing: Signing) -> int:

@@ -30,7 +30,7 @@ OWN_WAYS: Mapping[str, UiCommand] = {
 }
 """The shell commands that the UI also does in a way of its own."""
 _SHELL_ONLY = re.compile(
-    r"ui|completion|key bench|sync watch|metrics serve|config (use-context|set|unset|setup)"
+    r"ui|completion|key (bench|ssh-agent)|sync watch|metrics serve|config (use-context|set|unset|setup)"
     r"|lab (up|down|reset|logs|env)"
 )
 """Commands that do not end, that ask at the terminal, or that take away what the UI is showing."""

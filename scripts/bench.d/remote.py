@@ -8,9 +8,14 @@ of runs taken in turn.
 import os
 import re
 import statistics
+import subprocess
 import sys
+import timeit
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 
+import paramiko
 from key import MODULE, OBJECTS, PIN, token
 from measuring import HSMCTL, PYTHON, ROOT, Cost, median, run, scratch_lab, show
 
@@ -19,6 +24,7 @@ from support.host.relay import Relay
 
 DELAY = 0.05
 ROUNDS = 5
+SIGNATURES = 5_000
 CONTEXT = f"""
 [context.far]
 ssh_config = "lab/client/ssh_config"
@@ -90,6 +96,8 @@ def measure(relay: Relay) -> None:
     show("key sign", median(on_token), f"{ratio(on_token, by_tool):.2f} x (goal 2.5)")
     show("key sign on the cluster", median(on_cluster), f"{ratio(on_cluster, by_tool):.2f} x")
 
+    measure_agent(relay)
+
     rounds = [(key("far", "list --on large"), tool("large", "-O")) for _ in range(3)]
     listed, by_tool = zip(*rounds, strict=True)
     show("ssh HOST pkcs11-tool -O", median(by_tool))
@@ -101,6 +109,33 @@ def measure(relay: Relay) -> None:
             f"key encrypt, {megabytes} MB", key("far", "encrypt data message --algorithm aes-cbc --out out --on small")
         )
     print(f"  SSH connections of one command: at most {max(connections)} (goal 1)")
+
+
+def measure_agent(relay: Relay) -> None:
+    """Further signatures of `key ssh-agent` on the cluster; those for the memory go without the delay."""
+    run([HSMCTL, "-c", "prod", "key", "generate", "ec", "--label", "ssh-ca", "--for", "sign"])
+    words = [HSMCTL, "-c", "prod", "key", "ssh-agent", "ssh-ca", "-o", "name"]
+    with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as agent:
+        try:
+            os.environ["SSH_AUTH_SOCK"] = agent.stdout.readline().strip()
+            with closing(paramiko.Agent()) as client:
+                sign = partial(client.get_keys()[0].sign_ssh_data, b"release")
+                seconds = statistics.median(timeit.repeat(sign, number=1, repeat=20))
+                print(f"  key ssh-agent, a further signature: {seconds / (2 * DELAY):.2f} round trips (goal 3)")
+                relay.delay = 0.0
+                before = resident_mib(agent.pid)
+                timeit.timeit(sign, number=SIGNATURES)
+                print(
+                    f"  its memory after {SIGNATURES:,} more: {resident_mib(agent.pid) / before:.2f} x {before:.0f} MiB"
+                )
+        finally:
+            relay.delay = DELAY
+            del os.environ["SSH_AUTH_SOCK"]
+            agent.terminate()
+
+
+def resident_mib(pid: int) -> float:
+    return int(re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) / 1024
 
 
 def tool(name: str, options: str) -> Cost:

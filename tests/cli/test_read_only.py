@@ -83,7 +83,7 @@ hsm list|wait
 iam policy
 integration list|show|plan|check|guide
 journal verify
-key list|find|show|export|sign|verify|mac|encrypt|decrypt|lint|inventory|csr|selfsign|issue
+key list|find|show|export|sign|verify|mac|ssh-agent|encrypt|decrypt|lint|inventory|csr|selfsign|issue
 key cert list|export
 key data-key generate|decrypt
 kms choose

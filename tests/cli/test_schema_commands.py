@@ -130,6 +130,8 @@ ON_A_TOKEN = {
     *("integration.list@1", "integration.show@1", "integration.plan@1", "integration.check@1"),
 }
 """Answers that need a real token; tests/support/key/key_token.py checks them against their schemas."""
+AS_A_SERVER = {"key.ssh-agent@1"}
+"""tests/key/test_ssh_agent.py checks it against its schema."""
 IN_A_TEAM = {"team.status@1", "team.unlock@1", "team.offline@1"}
 """Answers that need a shared state; tests/team checks them against their schemas."""
 WITH_KMS = {"kms.store.list@1", "kms.store.show@1", "kms.store.preflight@1", "kms.key.list@1", "kms.key.usage@1"}
@@ -150,7 +152,7 @@ def views() -> Iterator[View[Any]]:
 
 
 def test_every_answer_has_a_shipped_schema() -> None:
-    pinned = {*COMMANDS, *ON_A_TOKEN, *AFTER_A_RESTORE, *WITH_KMS, *IN_A_TEAM, *FROM_NOTHING}
+    pinned = {*COMMANDS, *ON_A_TOKEN, *AS_A_SERVER, *AFTER_A_RESTORE, *WITH_KMS, *IN_A_TEAM, *FROM_NOTHING}
     assert {view.schema for view in views()} == pinned
     assert {path.stem for path in FOLDER.iterdir()} == pinned
 

@@ -40,6 +40,7 @@ OWN_WAYS = {
 """What a screen does by itself instead of running the command: the screen, and its command."""
 SHELL_ONLY = {
     "sync watch": "it does not end; the Sync screen checks with one key",
+    "key ssh-agent": "it serves programs in a shell, and does not end",
     "key bench": "its figures would include the load of the UI, and it cannot be stopped from there",
 }
 

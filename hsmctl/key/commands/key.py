@@ -21,6 +21,7 @@ _FAMILIES = {
         "delete",
     ),
     "hsmctl.key.commands.sign": ("sign", "verify", "mac"),
+    "hsmctl.key.commands.ssh_agent": ("ssh-agent",),
     "hsmctl.key.commands.encrypt": ("encrypt", "decrypt"),
     "hsmctl.key.commands.data_key": ("data-key",),
     "hsmctl.key.commands.derive": ("derive",),

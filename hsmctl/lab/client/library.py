@@ -16,7 +16,7 @@ from typing import Any
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.frame import LIMIT, PROTOCOL, Malformed, read_frame, write_frame
 from hsmctl.agent.module_start import reserve_output
-from hsmctl.agent.remote import limit_lifetime
+from hsmctl.agent.remote import limit_lifetime, live_until_deadline
 from hsmctl.lab.client.answer import SetupError
 from hsmctl.lab.client.configuration_file import Installation, read, select_cluster
 from hsmctl.lab.client.connection import Disconnected, HsmConnection, Refusal
@@ -38,6 +38,7 @@ def stand_in(root: Path, header: Mapping[str, Any]) -> None:
     write = reserve_output()
     with suppress(Malformed, BrokenPipeError):
         while (request := read_frame(read_exactly, LIMIT)) is not None:
+            live_until_deadline(request)
             try:
                 for reply in library.answer(request):
                     write_frame(write, {**reply, "id": request["id"]})

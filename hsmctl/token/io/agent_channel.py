@@ -45,6 +45,10 @@ class Channel(Protocol):
         """Send all of the data."""
         ...
 
+    def set_deadline(self, deadline: float) -> None:
+        """Replace the deadline."""
+        ...
+
     def error_output(self) -> str:
         """What the library wrote to standard error since the last call."""
         ...
@@ -164,6 +168,10 @@ class _Child:
         """Send all of the data."""
         self._set_timeout()
         self._socket.sendall(data)
+
+    def set_deadline(self, deadline: float) -> None:
+        """Replace the deadline."""
+        self._deadline = deadline
 
     def error_output(self) -> str:
         """The end of what the process wrote to standard error since the last call."""

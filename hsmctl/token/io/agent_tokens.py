@@ -193,6 +193,15 @@ class Token:
             self._vendor = str(next(self._replies("login", asked)).get("manufacturer", ""))
         self._limit = LIMIT
 
+    def set_deadline(self, deadline: float) -> None:
+        """Give the following requests another deadline. An agent on a client host learns it with the next one."""
+        self._deadline = deadline
+        self._channel.set_deadline(deadline)
+
+    def ping(self) -> None:
+        """Check that the agent answers."""
+        self._request("ping", {})
+
     def inventory(self, *, skip_unreadable: bool = False) -> Inventory:
         """Every token object the user may see, in one bulk pass.
 

@@ -177,6 +177,10 @@ class RemoteChannel:
         del self._arrived[:count]
         return data
 
+    def set_deadline(self, deadline: float) -> None:
+        """Replace the deadline."""
+        self._deadline = deadline
+
     def error_output(self) -> str:
         """The last line on standard error, if it is new."""
         before = self._reported

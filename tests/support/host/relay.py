@@ -16,7 +16,7 @@ class Relay:
         self.connections = 0
         self.drops_answers = False
         self._target_port = target_port
-        self._delay = delay
+        self.delay = delay
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._sockets = []
         self.port = self._listener.getsockname()[1]
@@ -37,7 +37,7 @@ class Relay:
             while True:
                 client, _ = self._listener.accept()
                 self.connections += 1
-                time.sleep(2 * self._delay)  # TCP's handshake
+                time.sleep(2 * self.delay)  # TCP's handshake
                 server = socket.create_connection(("127.0.0.1", self._target_port))
                 self._sockets += [client, server]
                 for source, target in ((client, server), (server, client)):
@@ -52,7 +52,7 @@ class Relay:
         with suppress(OSError):
             while data := source.recv(1 << 18):
                 if not (is_server and self.drops_answers):
-                    in_transit.put((time.monotonic() + self._delay, data))
+                    in_transit.put((time.monotonic() + self.delay, data))
         in_transit.put(None)
 
 

@@ -32,6 +32,9 @@ class FakeToken:
         self.uses = FakeUses(self.objects)
         self.speed = FakeSpeed()
 
+    def set_deadline(self, deadline: float) -> None:
+        """This token answers at once."""
+
     def inventory(self, *, skip_unreadable: bool = False) -> Inventory:
         keys = tuple(self._tokens.held[self._name])
         return Inventory(keys=keys, taken_at=NOW, user=self._user, total=len(keys) + self._tokens.hidden)
