@@ -16,7 +16,8 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
     lab.tar.gz    the lab, which is down
     up/           the state folder of an interrupted `cluster up`, and its own lab with the passwords that it saved
     incident/     a lab whose faults are still there, and the machines that found them: `alone`, and `ann` and `bob`,
-                  who share checks in the lab's bucket; beside each, what its `status` and `sync history` said
+                  who share checks in the lab's bucket; beside each, what its `status` and `sync history` said.
+                  The bucket also has a login that was refused on a runner, whose state folder is gone
     config.toml   a configuration with every key
 """
 
@@ -167,6 +168,10 @@ def leave_incident(program: list[str]) -> None:
         status = run(program, "status", "--no-reach", "-o", "json", codes=range(7), env=machine)
         (folder / f"{name}-status.json").write_text(status)
         (folder / f"{name}-history.json").write_text(run(program, "sync", "history", "-o", "json", env=machine))
+    name_password("sam", "file:secrets/admin", folder)
+    runner = team | {"HSMCTL_STATE_HOME": str(folder / "runner")}
+    run(program, "key", "list", "--crypto-user", "sam", codes=(4,), env=runner)
+    shutil.rmtree(folder / "runner")
     lab_bucket.LabBucket(run(program, "lab", "env", env=INCIDENT)).save(folder / "bucket")
     run(program, "lab", "down", env=INCIDENT)
 

@@ -53,6 +53,10 @@ def test_an_incident_goes_on(folder: Path, tmp_path: Path, capsys, monkeypatch) 
             if name != "bob":  # a shared check names only its first problem
                 assert "Key db-kek-000 is missing" in status
 
+        if folder in STORED[:-4]:
+            (blocked,) = answer(player, "login status", variables=MACHINES["bob"])
+            assert blocked["user"] == "sam"
+
         answer(player, "lab fault clear --all")
         answer(player, "client configure --all", variables=MACHINES["alone"])
         for name in ("alone", "ann"):
