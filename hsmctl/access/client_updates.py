@@ -179,7 +179,12 @@ class ClientUpdates(Service):
         runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
         for action in _LAST_ACTIONS:
             runners[action] = replace(runners[action], run=partial(self._run_and_report, runners[action].run))
-        return replace(playbook, runners=runners, check_result=_check_result)
+
+        def check_result(plan: Plan, results: StepResults) -> None:
+            playbook.check_result(plan, results)
+            _check_result(plan, results)
+
+        return replace(playbook, runners=runners, check_result=check_result)
 
     def _host_names(self, cluster: Cluster) -> tuple[str, ...]:
         return self.connection.host_names(cluster, self.connection.clients.names())

@@ -16,7 +16,7 @@ import click
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, words
 from hsmctl.app.form_labels import field_help, field_label, form_title
-from hsmctl.app.plans import playbook_of, with_key_check, with_warnings
+from hsmctl.app.plans import blocked_zones, playbook_of, with_guards, with_warnings
 from hsmctl.app.root import MODULES, complaint
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.rules.plan import Plan
@@ -81,7 +81,8 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     session = Session(
         playbook=playbook_of,
         with_warnings=with_warnings,
-        with_key_check=with_key_check,
+        with_guards=with_guards,
+        blocked_zones=blocked_zones,
         out=Output(stdout=out, stderr=out, environ={}),
         environ={},
         logs=False,

@@ -1,4 +1,4 @@
-"""What plans need from other areas: warnings, the key check, client hosts, their playbook, and the next command."""
+"""What plans need from other areas: warnings, guards, client hosts, their playbook, and the next command."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from hsmctl.connection import Connection
 if TYPE_CHECKING:
     from hsmctl.access.client_updates import PlanChoice
     from hsmctl.app.left_behind import LeftBehind
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.client_options import ClientOptions
     from hsmctl.change.rules.operation import Operation
@@ -126,11 +127,20 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
     return with_service_warnings(plan, connection.journal.records)
 
 
-def with_key_check(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
-    """The plan with the check that the HSMs which it deletes hold no last copy of a key."""
+def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
+    """The plan with the checks that the HSMs which it deletes hold no last copy, and that no client needs them."""
+    from hsmctl.access.reach_check import ReachCheck
     from hsmctl.sync.removal_check import RemovalCheck
 
+    plan = connection.use(ReachCheck).add_reach_check(plan, waivers)
     return connection.use(RemovalCheck).add_last_copy_check(plan, waivers)
+
+
+def blocked_zones(connection: Connection, cluster: Cluster) -> Mapping[str, int]:
+    """By zone, how many clients could not reach a new HSM there."""
+    from hsmctl.access.reach_check import ReachCheck
+
+    return connection.use(ReachCheck).blocked_zones(cluster)
 
 
 def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:

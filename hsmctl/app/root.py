@@ -12,7 +12,15 @@ import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
-from hsmctl.app.plans import next_command, playbook_of, read_ahead, with_clients, with_key_check, with_warnings
+from hsmctl.app.plans import (
+    blocked_zones,
+    next_command,
+    playbook_of,
+    read_ahead,
+    with_clients,
+    with_guards,
+    with_warnings,
+)
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -194,7 +202,8 @@ def run(
     session = Session(
         playbook=playbook_of,
         with_warnings=with_warnings,
-        with_key_check=with_key_check,
+        with_guards=with_guards,
+        blocked_zones=blocked_zones,
         with_clients=with_clients,
         next_command=next_command,
         read_ahead=read_ahead,

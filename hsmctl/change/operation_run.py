@@ -62,7 +62,7 @@ class Runner:
     secrets: Callable[[Step, Operation], Iterable[StepSecret]] = lambda _, __: ()
     """Names what the step may prompt for, so that the terminal UI can ask before the operation starts."""
     upgrade: Callable[[Step, Plan], Step] = lambda step, _: step
-    """Completes a step that an earlier version stored, from the rest of its plan."""
+    """Completes a step before it runs, from the rest of its plan; an earlier version may have stored it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +88,19 @@ class Playbook:
     """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""
     check_result: Callable[[Plan, StepResults], None] = lambda _, __: None
     """Raises Partial if a finished operation has not achieved all that was asked; there is nothing to resume then."""
+
+    def guarding(self, action: str, key: str, reader: Reader, add_check: Callable[[Step, Plan], Step]) -> Playbook:
+        """The playbook in which no step of this action runs without the check `key`, whoever planned it."""
+        runner = self.runners[action]
+
+        def upgrade(step: Step, plan: Plan) -> Step:
+            step = runner.upgrade(step, plan)
+            if any(precondition.key == key for precondition in step.preconditions):
+                return step
+            return add_check(step, plan)
+
+        runners = {**self.runners, action: replace(runner, upgrade=upgrade)}
+        return replace(self, runners=runners, readers={**self.readers, key: reader})
 
     def uses(self, operation: Operation) -> list[Uses]:
         """What the unfinished steps use."""

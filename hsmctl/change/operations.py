@@ -59,7 +59,7 @@ class Operations:
             operation = new_operation(self.new_id(), plan)
             plan = replace(plan, meanings=playbook.surroundings.meanings(plan, playbook.uses(operation)))
             self._record(operation, "operation-started", caller=caller.arn, break_glass=break_glass, plan=plan)
-            yield from self._running(operation, playbook).events()
+            yield from self._running(playbook.upgraded(operation), playbook).events()
 
     def resume(self, operation_id: str, playbook: Playbook, *, confirmed: bool) -> Iterator[Event]:
         """Continue an open operation at its first unfinished step.

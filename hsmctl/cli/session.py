@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
     from hsmctl.aws.account import Account
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.client_options import ClientOptions
     from hsmctl.change.rules.interlock import SafetyCheck
@@ -50,8 +51,10 @@ class Session:
     """Finds what runs the plans of a noun; only the command tree knows every area."""
     with_warnings: Callable[[Connection, Plan], Plan]
     """Adds what other areas have to say about a plan."""
-    with_key_check: Callable[[Connection, Plan, Mapping[SafetyCheck, str]], Plan]
-    """Adds the check for last copies of keys to a plan that deletes HSMs, with the operator's waivers."""
+    with_guards: Callable[[Connection, Plan, Mapping[SafetyCheck, str]], Plan]
+    """Adds the checks of keys and network paths to a plan that adds or deletes HSMs, with the operator's waivers."""
+    blocked_zones: Callable[[Connection, Cluster], Mapping[str, int]] = lambda _, __: {}
+    """Counts by zone the clients that could not reach a new HSM there."""
     with_clients: Callable[[Connection, Plan, ClientOptions], Plan] = lambda _, plan, __: plan
     """Adds the client hosts to a plan that adds or deletes HSMs."""
     complete: Callable[[click.Context, str, str], list[CompletionItem]] = lambda *_: []

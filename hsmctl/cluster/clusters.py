@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each_within
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Runner
@@ -21,6 +23,7 @@ from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.replaced_passwords import ReplacedPasswords
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.cluster_steps import (
     DESCRIBES,
     AwaitedCluster,
@@ -34,7 +37,7 @@ from hsmctl.cluster.rules.cluster_steps import (
 )
 from hsmctl.cluster.rules.creation_checks import RETENTION_DAYS, check_options, quota_check, subnet_checks, zones_check
 from hsmctl.cluster.rules.hsm_steps import check_created
-from hsmctl.cluster.rules.safety_checks import MIGRATION_LIMIT, existing_hsms, has_keys
+from hsmctl.cluster.rules.safety_checks import MIGRATION_LIMIT, existing_hsms, has_keys, supports_type
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
 
@@ -53,8 +56,12 @@ _RESTORE_WARNINGS = (
 _MIGRATION_WARNINGS = (
     "until the cluster is ACTIVE again, keys, users, quorum and the number of HSMs cannot be changed",
     "a rollback is possible for 24 hours; it loses everything created after the cluster became ACTIVE",
-    "all clients that connected in the last 7 days must use SDK 5.9 or newer; hsmctl cannot check this",
 )
+_SDK_WARNING = (
+    "every client that connected in the last 7 days needs SDK 5.9 or newer, and 5.13 to verify ECDSA; "
+    "hsmctl reads only the hosts of the context, and not the libraries inside applications"
+)
+_CLIENT_SECONDS = 60.0
 
 
 # The state of a restored cluster before its first HSM is UNCONFIRMED, so all three are accepted.
@@ -215,15 +222,33 @@ class Clusters(Service):
             why=f"{len(existing_hsms(cluster))} HSMs",
             fix=Command("cluster scale", cluster=name, options={"--to": str(MIGRATION_LIMIT)}),
         )
-        verb = "roll back" if is_rollback else "migrate"
+        verb = "roll back"
+        plan_checks = [size_limit]
+        warnings = list(_MIGRATION_WARNINGS)
+        if not is_rollback:
+            verb = "migrate"
+            reason = waivers.get(SafetyCheck.CLIENT_VERSIONS, "")
+            plan_checks += (check.waived_by(reason) for check in self._client_versions(cluster, hsm_type))
+            warnings.append(_SDK_WARNING)
         return self.connection.plan(
             "cluster",
             f"{verb} {name} from {cluster.hsm_type} to {hsm_type}",
             cluster,
             (_migrate_step(hsm_type, preconditions), _wait_migrated_step(hsm_type, len(existing_hsms(cluster)))),
-            (size_limit,),
-            warnings=_MIGRATION_WARNINGS,
+            tuple(plan_checks),
+            warnings=tuple(warnings),
         )
+
+    def _client_versions(self, cluster: Cluster, hsm_type: str) -> Iterator[Precondition]:
+        """Check that each client host of the cluster can connect to HSMs of this type."""
+        clients = self.connection.clients
+        hosts = self.connection.host_names(cluster, clients.names())
+        states = dict(each_within(hosts, clients.look, clock=self.clock, seconds=_CLIENT_SECONDS))
+        owners = ownership(self.account.described(), self.connection.operations.all())
+        for host in hosts:
+            state = states[host]
+            if isinstance(state, Failed) or not owners.serves_only_others(state.value, cluster.cluster_id):
+                yield supports_type(host, state, hsm_type)
 
     def plan_tag(self, cluster: Cluster, tags: Mapping[str, str]) -> Plan:
         """Set tags of a cluster."""

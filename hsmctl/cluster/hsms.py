@@ -23,6 +23,7 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.hsm_steps import (
+    FinalSize,
     HsmCreation,
     HsmDeletion,
     add_steps,
@@ -33,6 +34,7 @@ from hsmctl.cluster.rules.hsm_steps import (
     check_may_add,
     compare_counts_step,
     create_step,
+    degraded_hsms,
     ending_with,
     find_hsm,
     remove_steps,
@@ -101,13 +103,18 @@ class Hsms(Service):
             key_counts = self.use(SafetyChecks).last_counts(cluster)
         change = scale_change(cluster, wanted, key_counts)
         total = sum(wanted.values())
+        size = FinalSize(total=total, allow_degraded=waivers.get(SafetyCheck.HEALTHY))
+        removed_ids = {hsm.hsm_id for hsm in change.remove}
+        warnings = [
+            _degraded_warning(cluster, hsm_id) for hsm_id in degraded_hsms(cluster) if hsm_id not in removed_ids
+        ]
         if not change.add and not change.remove:
             waits = tuple(
                 replace(wait_step(zone, count, "hsm"), says=f"wait until no HSM is being created in {zone}", usual=None)
                 for zone, count in wanted.items()
             )
             title = f"{cluster.cluster_id} already has {counted(total, 'HSM')}"
-            return self._plan(title, cluster, ending_with(waits, total))
+            return self._plan(title, cluster, ending_with(waits, size), warnings=warnings)
         steps: tuple[Step, ...] = ()
         if change.add:
             check_may_add(cluster, change.add)
@@ -117,7 +124,8 @@ class Hsms(Service):
         joining = Counter(change.add)
         steps = (*steps, *self._removal_steps(cluster, change.remove, wanted, joining, waivers))
         title = f"scale {cluster.cluster_id} from {len(existing_hsms(cluster))} to {total} HSMs"
-        return self._plan(title, cluster, ending_with(steps, total), joining=len(change.add), leaving=change.remove)
+        steps = ending_with(steps, size)
+        return self._plan(title, cluster, steps, joining=len(change.add), leaving=change.remove, warnings=warnings)
 
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
         """By zone, the addresses from before the cluster was parked that new HSMs ask for."""
@@ -224,13 +232,20 @@ class Hsms(Service):
         return self.use(SafetyChecks).before_all(cluster, SafetyCheck.HEALTHY, waivers=waivers, leaving=leaving)
 
     def _plan(
-        self, title: str, cluster: Cluster, steps: tuple[Step, ...], *, joining: int = 0, leaving: Sequence[Hsm] = ()
+        self,
+        title: str,
+        cluster: Cluster,
+        steps: tuple[Step, ...],
+        *,
+        joining: int = 0,
+        leaving: Sequence[Hsm] = (),
+        warnings: Sequence[str] = (),
     ) -> Plan:
         preconditions: tuple[Precondition, ...] = ()
         if leaving:
             preconditions = self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={})
         total = len(existing_hsms(cluster)) + joining
-        warnings = []
+        warnings = list(warnings)
         if joining and total > DOCUMENTED_MOST:
             warnings.append(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more")
         if leaving and len(leaving) == total and has_keys_on_hsms(cluster):
@@ -451,7 +466,11 @@ class Hsms(Service):
 
 
 def wanted_counts(
-    cluster: Cluster, total: int | None, per_zone: int | None, preferred: Collection[str] = ()
+    cluster: Cluster,
+    total: int | None,
+    per_zone: int | None,
+    preferred: Collection[str] = (),
+    blocked: Mapping[str, int] | None = None,
 ) -> Mapping[str, int]:
     """The counts by zone for the options `--to` or `--per-az`.
 
@@ -462,7 +481,12 @@ def wanted_counts(
         raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
     if per_zone is not None:
         return dict.fromkeys(cluster.subnets, per_zone)
-    return balanced_counts(cluster, total or 0, preferred)
+    return balanced_counts(cluster, total or 0, preferred, blocked)
+
+
+def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:
+    replacement = Command("hsm replace", hsm_id, cluster=cluster.cluster_id)
+    return f"{hsm_id} is DEGRADED and stays; if CloudHSM does not replace it: " + replacement
 
 
 def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from hsmctl.change.operations import Playbook
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.rules.hsm_steps import check_size
 from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Service
 
@@ -14,4 +15,5 @@ class ClusterSteps(Service):
 
     def playbook(self) -> Playbook:
         """How to run them."""
-        return Playbook({**self.use(Clusters).runners(), **self.use(Hsms).runners()}, self.use(SafetyChecks).readers())
+        runners = {**self.use(Clusters).runners(), **self.use(Hsms).runners()}
+        return Playbook(runners, self.use(SafetyChecks).readers(), check_result=check_size)

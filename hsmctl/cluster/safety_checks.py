@@ -35,6 +35,7 @@ UNHEALTHY = "HsmUnhealthy"
 _ALWAYS = (SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES)
 _WITH_KEYS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
 _BEFORE_LAST_HSM = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
+_CHECKED_ELSEWHERE = (SafetyCheck.LAST_COPY, SafetyCheck.REACH, SafetyCheck.CLIENT_VERSIONS)
 
 
 class SafetyChecks(Service):
@@ -62,8 +63,8 @@ class SafetyChecks(Service):
         return tuple(self._checked(key, cluster, removal, samples, waivers) for key in keys)
 
     def readers(self) -> Mapping[str, Reader]:
-        """The readers that repeat each check before a step; that for last copies is in `sync/removal_check.py`."""
-        return {str(key): self._recheck for key in SafetyCheck if key is not SafetyCheck.LAST_COPY}
+        """The readers that repeat each check before a step; higher areas add those for keys and network paths."""
+        return {str(key): self._recheck for key in SafetyCheck if key not in _CHECKED_ELSEWHERE}
 
     def counts(self, cluster: Cluster) -> Precondition:
         """Check that all ACTIVE HSMs hold the same number of token keys, apart from those on their way."""

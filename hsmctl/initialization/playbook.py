@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from hsmctl.access.client_updates import ClientUpdates
+from hsmctl.access.reach_check import ReachCheck
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.playbook import ClusterSteps
@@ -31,11 +32,12 @@ _REASON_INPUTS: Mapping[str, tuple[str, str]] = {
 
 
 class AllClusterSteps(Service):
-    """The steps of this area, and those for clusters and HSMs with the key check and the updates of client hosts."""
+    """The steps of this area, and those for clusters and HSMs with their guards and the updates of client hosts."""
 
     def playbook(self) -> Playbook:
         """How to run them."""
         cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
+        cluster_playbook = self.use(ReachCheck).added_to(cluster_playbook)
         cluster_playbook = self.use(ClientUpdates).added_to(cluster_playbook)
         own_runners = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
         wait = cluster_playbook.runners[ClusterAction.WAIT_DELETED]

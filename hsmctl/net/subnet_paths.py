@@ -20,7 +20,7 @@ from hsmctl.net.rules.locate import locate_client, planned_hsm
 from hsmctl.net.rules.members import as_range
 from hsmctl.net.rules.snapshot import Snapshot
 
-_NOT_ON_THE_WAY = (FindingCode.SG_INGRESS_NO_MATCH, FindingCode.SG_REF_NOT_PRESERVED, FindingCode.HSM_NOT_ACTIVE)
+NOT_ON_THE_WAY = (FindingCode.SG_INGRESS_NO_MATCH, FindingCode.SG_REF_NOT_PRESERVED, FindingCode.HSM_NOT_ACTIVE)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,7 +50,7 @@ class SubnetPaths(Service):
         ends = Endpoints(cluster=replace(cluster, hsms=hsms), clients=(client,), families=client.families or (4,))
         inquiry = load(self.use(NetCollector).collect(ends).document)
         pairs = explain(replace(inquiry, asked=None)).pairs
-        findings = [finding for pair in pairs for finding in pair.findings if finding.code not in _NOT_ON_THE_WAY]
+        findings = [finding for pair in pairs for finding in pair.findings if finding.code not in NOT_ON_THE_WAY]
         return replace(
             _identity(inquiry.snapshot, client),
             blocked_by=next((finding for finding in findings if finding.severity is NetSeverity.BLOCK), None),

@@ -16,7 +16,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import HsmDeletion
+from hsmctl.cluster.rules.hsm_steps import deletions_from
 from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER, has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
@@ -31,12 +31,14 @@ from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, Evidenc
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.last_copy import (
+    CopyAtRisk,
     LastCopyInputs,
     RemovalRisks,
     copies_at_risk,
     is_at_risk,
     no_last_copy,
     uneven_copies,
+    unlisted_copies,
     user_remains,
     why_incomplete,
     with_earlier_waiver,
@@ -74,13 +76,8 @@ class RemovalCheck(Service):
         return replace(plan, steps=tuple(steps)).waiving({LAST_COPY_WAIVER: last_copy_reason})
 
     def added_to(self, playbook: Playbook) -> Playbook:
-        """The playbook for clusters with the reader of this check, which plans of earlier versions also get."""
-        delete = replace(playbook.runners[ClusterAction.DELETE_HSM], upgrade=_upgraded)
-        return replace(
-            playbook,
-            runners={**playbook.runners, ClusterAction.DELETE_HSM: delete},
-            readers={**playbook.readers, SafetyCheck.LAST_COPY: self._read},
-        )
+        """The playbook for clusters with the reader of this check, which every deletion gets that lacks it."""
+        return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.LAST_COPY, self._read, _upgraded)
 
     def reads_keys(self, cluster: Cluster) -> bool:
         """Whether the check lists the keys itself, which needs a stored login and a client host."""
@@ -145,11 +142,16 @@ class _Search:
                 break
             PROGRESS.debug("waiting for AWS to copy %s", counted(len(at_risk), "new key"))
             self._service.clock.sleep(self._service.connection.poll_interval)
+        copies = [
+            *copies_at_risk(at_risk, report, self._leaving, began),
+            *unlisted_copies(self._open_problems(report), report.evidence, self._leaving, self._service.clock.now()),
+        ]
         return RemovalRisks(
-            copies=tuple(dict.fromkeys(copies_at_risk(at_risk, report, self._leaving, began))),
+            copies=tuple(dict.fromkeys(copies)),
             basis=self._basis(report),
             failure=self._failure,
-            unlisted_owners=self._owners_to_list(at_risk, report.evidence),
+            unlisted_owners=report.evidence.unlisted_owners,
+            owners_to_list=self._owners_to_list(at_risk, copies, report.evidence),
             obstacle=self._obstacle,
         )
 
@@ -174,7 +176,12 @@ class _Search:
         return report
 
     def _uneven(self, report: CoverageReport, just_made: Collection[str]) -> list[OpenProblem]:
-        """The open problems that a removal can turn into a loss; those of the report count even on a full disk."""
+        """The open problems that a removal can turn into a loss."""
+        problems = uneven_copies(self._open_problems(report), report.evidence, len(self._leaving))
+        return [problem for problem in problems if _reference(problem.finding) not in just_made]
+
+    def _open_problems(self, report: CoverageReport) -> Sequence[OpenProblem]:
+        """Those of the report count even on a full disk."""
         history = self._service.connection.history
         now = self._service.clock.now()
         try:
@@ -185,8 +192,7 @@ class _Search:
         own_look = report.observation
         if own_look and not any(look.at == own_look.at and look.follows == own_look.follows for look in looks):
             looks = (*looks, own_look)
-        problems = uneven_copies(open_problems(looks, self._cluster, now), report.evidence, len(self._leaving))
-        return [problem for problem in problems if _reference(problem.finding) not in just_made]
+        return open_problems(looks, self._cluster, now)
 
     def _read_each_hsm(self, problems: Sequence[OpenProblem], evidence: ClusterEvidence) -> None:
         """A reading of keys becomes an observation. A login or host that has just failed is not tried again."""
@@ -223,8 +229,12 @@ class _Search:
             return _PAUSES
         return 0
 
-    def _owners_to_list(self, at_risk: Sequence[OpenProblem], evidence: ClusterEvidence) -> tuple[str, ...]:
-        """Counts need every owner, a reading only those of the keys."""
+    def _owners_to_list(
+        self, at_risk: Sequence[OpenProblem], copies: Sequence[CopyAtRisk], evidence: ClusterEvidence
+    ) -> tuple[str, ...]:
+        """Counts and unlisted keys need every owner, a reading only those of the keys."""
+        if any(copy.is_unlisted for copy in copies):
+            return evidence.unlisted_owners
         if evidence.keys is None:
             return ()
         key_users = {problem.finding.subject.name for problem in at_risk}
@@ -248,11 +258,7 @@ def _leaving(step: Step, plan: Plan) -> tuple[str, ...]:
 
     The last HSM of a cluster counts as remaining, because the cluster is restored from its backup.
     """
-    if step.action != ClusterAction.DELETE_HSM:
-        return ()
-    deletions = [HsmDeletion.of(other.inputs) for other in plan.steps if other.action == ClusterAction.DELETE_HSM]
-    first = deletions.index(HsmDeletion.of(step.inputs))
-    return tuple(deletion.hsm for deletion in deletions[first:] if not deletion.last)
+    return tuple(deletion.hsm for deletion in deletions_from(step, plan) if not deletion.last)
 
 
 def _with_check(step: Step, check: Precondition) -> Step:
@@ -260,11 +266,11 @@ def _with_check(step: Step, check: Precondition) -> Step:
 
 
 def _upgraded(step: Step, plan: Plan) -> Step:
-    """A deletion that an earlier version planned, with the check; a waiver of the counts still covers unknown keys."""
-    by_key = {precondition.key: precondition for precondition in step.preconditions}
+    """A deletion that was planned without the check, with it; a waiver of the counts still covers unknown keys."""
     leaving = _leaving(step, plan)
-    if SafetyCheck.LAST_COPY in by_key or SafetyCheck.COUNTS not in by_key or not leaving:
+    if not leaving:
         return step
-    reason = by_key[SafetyCheck.COUNTS].waived or by_key[SafetyCheck.MOST_KEYS].waived
+    reasons = {precondition.key: precondition.waived for precondition in step.preconditions}
+    reason = reasons.get(SafetyCheck.COUNTS) or reasons.get(SafetyCheck.MOST_KEYS, "")
     inputs = LastCopyInputs(leaving=leaving, unchecked_reason=reason)
     return _with_check(step, no_last_copy(plan.target, RemovalRisks(basis="checked before the deletion"), inputs))

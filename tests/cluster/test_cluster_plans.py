@@ -14,7 +14,7 @@ from support.cluster.safety_check_data import FakeGrounds
 from support.world import CLUSTER, NOW, World
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Effect
 from hsmctl.change.storage import Hold
@@ -191,6 +191,18 @@ def test_a_migration_warns_and_can_be_rolled_back_in_time(tmp_path: Path) -> Non
     assert "roll back" in connection.use(Clusters).plan_migrate(open_, "hsm1.medium", {}).title
     with pytest.raises(Conflict, match="already"):
         connection.use(Clusters).plan_migrate(new, "hsm2m.medium", {})
+
+
+def test_a_migration_needs_clients_that_can_connect_to_the_new_type(tmp_path: Path) -> None:
+    outside, connection = opened(old(), tmp_path)
+    outside.clients.versions["app1"] = "5.8.0"
+    outside.clients.errors["app2"] = Unreachable("app2", "timed out")
+    clusters = connection.use(Clusters)
+    assert [check.refusal for check in clusters.plan_migrate(old(), "hsm2m.medium", {}).unmet] == [
+        "the SDK on app1 is too old",
+        "cannot check that the SDK on app2 supports hsm2m.medium",
+    ]
+    assert clusters.plan_migrate(old(), "hsm2m.medium", {SafetyCheck.CLIENT_VERSIONS: "test"}).unmet == ()
 
 
 def test_a_migration_needs_its_safety_checks(tmp_path: Path) -> None:

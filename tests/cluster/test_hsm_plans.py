@@ -18,7 +18,7 @@ from support.world import CLUSTER, HSMS, NOW, ZONES, World
 from hsmctl.app.left_behind import left_behind
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.base.errors import Conflict, Denied, Partial, Unreachable
 from hsmctl.change.rules.event import StepDone
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan
@@ -463,9 +463,22 @@ def test_scaling_says_if_it_ends_with_another_size(total, colleague_adds, tmp_pa
     if colleague_adds:
         late_hsm = world.hsm("hsm-eeeeeeeeeee", ZONES[2], "127.16.3.11")
         outside.plane.held[CLUSTER] = replace(four(), hsms=(*four().hsms, late_hsm))
-    *_, finished = connection.operations.apply(plan, playbook_of(connection, plan.noun))
-    size = finished.found.get("size", "").partition(":")[0]
-    assert size == (f"{total + 1} HSMs, not {total}" if colleague_adds else "")
+        with pytest.raises(Partial, match=f"{total + 1} HSMs, not {total}"):
+            run(connection, plan)
+    else:
+        run(connection, plan)
+    assert connection.operations.open_on(plan) == ()
+
+
+def test_scaling_names_a_degraded_hsm_and_counts_it_only_with_a_waiver(tmp_path):
+    sick = replace(four(), hsms=(replace(four().hsms[0], state=HsmState.DEGRADED), *four().hsms[1:]))
+    _, connection = opened(sick, tmp_path)
+    plan = connection.use(Hsms).plan_scale(sick, wanted_counts(sick, 4, None), {})
+    assert f"{HSMS[0]} is DEGRADED" in plan.warnings[0]
+    with pytest.raises(Partial, match=f"3 working HSMs, not 4: AWS reports {HSMS[0]} as DEGRADED"):
+        run(connection, plan)
+    run(connection, connection.use(Hsms).plan_scale(sick, wanted_counts(sick, 4, None), {SafetyCheck.HEALTHY: "test"}))
+    assert connection.operations.all()[-1].found["degraded"] == HSMS[0]
 
 
 def test_scaling_to_the_current_size_only_waits(tmp_path: Path) -> None:

@@ -120,6 +120,27 @@ def test_the_hsm_with_the_most_keys_must_be_the_last_to_go(scene):
     assert without_owner.run(line.format(*others, first)).code == ExitCode.OK
 
 
+@pytest.mark.parametrize("lacking", [["kek-1"], ["kek-1", "kek-2"]])
+@pytest.mark.parametrize("is_reached", [True, False])
+def test_an_hsm_that_lacks_listed_keys_and_is_not_behind_by_as_many_holds_a_last_copy(lacking, is_reached):
+    with walking(Setting(reads_each_hsm=True, has_unlisted_owner=True)) as walk:
+        scene = Scene(walk)
+        first, *others = scene.cluster.hsms
+        line = f"hsm remove {first} --cluster orders --allow-unequal x --dry-run"
+        for label in lacking:
+            scene.cluster.lose(label, [first])
+        scene.cloud.timeline.sleep(3600)
+        scene.run("sync check orders")
+        scene.cluster.hsms[first].is_cut_off = not is_reached
+        assert scene.run(line).code == ExitCode.OK
+        scene.cluster.lose("kek-5", others)
+        scene.cloud.timeline.sleep(600)
+        refused = scene.run(line)
+        assert refused.code == ExitCode.CONFLICT
+        assert "so it holds 1 key that the others lack" in refused.out
+        assert scene.run(f"{line} --allow-last-copy x").code == ExitCode.OK
+
+
 def test_a_deletion_that_was_undone_does_not_explain_a_loss(scene):
     first, second, _ = scene.cluster.hsms
     scene.cluster.delete("kek-1", [first])

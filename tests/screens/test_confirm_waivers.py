@@ -16,7 +16,8 @@ from textual.widgets import Button, Input
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Unreachable
-from hsmctl.base.evidence import Ok
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, plan_from_record
 from hsmctl.cli.change import OPTIONS
 from hsmctl.cluster.commands import cluster, hsm
@@ -25,6 +26,7 @@ from hsmctl.cluster.rules import safety_checks
 from hsmctl.cluster.rules import safety_checks as key_count_checks
 from hsmctl.cluster.rules.safety_checks import Removal
 from hsmctl.connection import Connection
+from hsmctl.net.rules.last_path import no_client_cut_off
 from hsmctl.state.io.hold_files import FileHolds
 from hsmctl.sync.rules.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
 
@@ -135,6 +137,9 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
         no_last_copy(CLUSTER, RemovalRisks(copies=(CopyAtRisk("kek", "missing"),)), LastCopyInputs(leaving=(going,))),
         safety_checks.ca_located(Ok("")),
     ]
+    seen.append(no_client_cut_off(CLUSTER, (), (), ()))
+    versions = safety_checks.supports_type("app1", Failed(Unreachable("app1", "no answer")), "hsm2m.medium")
+    seen.append(replace(versions, key=SafetyCheck.CLIENT_VERSIONS))  # it is checked only when planning
     assert {each.key: each.waiver for each in seen if each.waiver} == named
     offered = {
         option.opts[0]

@@ -11,7 +11,7 @@ from hsmctl.screens.first_start import FirstStartApp
 from support.screens.stage import Stage
 from support.world import World
 
-from hsmctl.app.plans import playbook_of, with_key_check, with_warnings
+from hsmctl.app.plans import playbook_of, with_guards, with_warnings
 from hsmctl.base.aws_profiles import described_profiles
 from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load
@@ -45,7 +45,7 @@ async def _started(home: Path, world: World) -> AsyncIterator[Stage]:
         environ=environ,
         playbook=playbook_of,
         with_warnings=with_warnings,
-        with_key_check=with_key_check,
+        with_guards=with_guards,
         connect=lambda settings, _: world.hsmctl(settings.context, folder=settings.state_folder),
     )
     app = FirstStartApp(command)

@@ -15,7 +15,7 @@ from support.sync.busy_days import tried_removals
 from support.world import CLUSTER, HSMS, NOW, hsm, three_hsms
 from support.world_faults import FAULTS, GOOD, SICK, USER, healthy
 
-from hsmctl.app.plans import playbook_of, with_key_check
+from hsmctl.app.plans import playbook_of, with_guards
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Conflict, ExitCode, Unreachable
 from hsmctl.base.secret import Source, SourceKind
@@ -70,7 +70,7 @@ def planned(world, context, line):
 
 def removal(connection, waivers=None):
     plan = connection.use(Hsms).plan_remove(connection.account.only(None), [SICK], waivers or {})
-    return with_key_check(connection, plan, waivers or {})
+    return with_guards(connection, plan, waivers or {})
 
 
 @pytest.mark.parametrize("line", [f"hsm remove {SICK}", f"hsm replace {SICK}", "cluster scale --to 2", PARK])
@@ -201,6 +201,13 @@ def test_an_operation_of_an_earlier_version_is_checked_when_it_is_resumed(world,
         list(connection.operations.resume(operation_id, playbook_of(connection, "cluster"), confirmed=True))
 
 
+def test_a_plan_without_the_check_is_checked_when_it_runs(world, stored, tmp_path):
+    connection = world.hsmctl(stored, folder=tmp_path)
+    list_keys(world, "sole", "lacking")
+    with pytest.raises(Conflict, match="last copy"):
+        run(connection, connection.use(Hsms).plan_remove(connection.account.only(None), [SICK], {}))
+
+
 def test_the_keys_of_a_degraded_hsm_that_the_host_does_not_reach_are_unknown(world, stored):
     FAULTS["hsm-degraded"](world)
     assert planned(world, stored, f"hsm remove {SICK}").code == 0
@@ -322,6 +329,21 @@ def test_counts_show_nothing_until_every_owner_is_listed_and_the_refusal_says_wh
     for way_forward in ("add bob to crypto_users", "Linux namespaces", "AWS Support", "--allow-last-copy"):
         assert way_forward in refused.out
     assert planned(world, replace(stored, crypto_users=("bob",), passwords={"bob": stored.password}), line).code == 0
+
+
+def test_the_plan_names_the_users_whose_keys_were_not_listed(world, stored):
+    add_bob(world)
+    line = f"hsm remove {SICK}"
+    assert "the keys of bob were not listed" in planned(world, stored, line).out
+    assert f"the keys of bob, {USER} were not listed" in planned(world, world.context, line).out
+    list_keys(world, "sole")
+    assert "the keys of bob were not listed" in planned(world, stored, line).out
+
+
+def test_a_user_that_only_an_unreached_hsm_counts_is_a_last_copy(world):
+    world.estate.free_users |= {A: (1019.0, 1019.0), B: (1020.0, 1020.0), C: (1020.0, 1020.0)}
+    world.consoles.cluster.connected.discard(A)
+    assert "last copy of a user" in planned(world, world.context, f"hsm remove {A} {UNEQUAL}").out
 
 
 def test_an_hsm_that_is_behind_at_all_may_lack_the_key(world, stored):

@@ -178,7 +178,7 @@ def untag(session: Session, cluster: str, names: tuple[str, ...], options: Chang
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--retention", type=int, metavar="DAYS", help="Backup retention in days, 7 to 379.")
 @click.option("--type", "hsm_type", metavar="TYPE", help="Migrate all HSMs to this type, or roll back to the old one.")
-@override_options("--allow-unequal", "--allow-degraded")
+@override_options("--allow-unequal", "--allow-degraded", "--allow-stale-clients")
 @changes
 def modify(
     session: Session,
@@ -215,6 +215,7 @@ def modify(
     "--allow-single-az",
     "--allow-unequal",
     "--allow-last-copy",
+    "--allow-unreachable",
     "--allow-degraded",
     "--allow-old-backup",
 )
@@ -231,7 +232,7 @@ def scale(
     """Add or remove HSMs until a cluster has the given number.
 
     Missing HSMs are added before the surplus is removed. It also succeeds if the cluster has that number, and
-    --update-clients still applies.
+    --update-clients still applies. It exits with 6 if the cluster ends with another number, or with a DEGRADED HSM.
 
     To choose the HSM or its zone use `hsm add` and `hsm remove`.
     """
@@ -239,10 +240,9 @@ def scale(
     def plan() -> Plan:
         selected = session.connection.account.only(cluster)
         hsms = session.connection.use(Hsms)
-        scaling = hsms.plan_scale(
-            selected, wanted_counts(selected, total, per_zone, hsms.old_addresses(selected)), waivers
-        )
-        return session.with_key_check(session.connection, scaling, waivers)
+        blocked = session.blocked_zones(session.connection, selected) if total else {}
+        wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked)
+        return session.with_guards(session.connection, hsms.plan_scale(selected, wanted, waivers), waivers)
 
     return run_change(session, options, plan)
 

@@ -48,7 +48,7 @@ def list_hsms(session: Session, cluster: str | None) -> int:
     "zones",
     metavar="ZONE",
     multiple=True,
-    help="Zone; can be repeated. Default: the zone with the fewest HSMs.",
+    help="Zone; can be repeated. Default: the emptiest zone that the clients reach.",
 )
 @click.option("--count", type=click.IntRange(1), help="Number of HSMs to add. Default: 1.")
 @override_options("--allow-degraded")
@@ -70,11 +70,14 @@ def add_hsms(
         raise UsageError("hsm add", "--zone and --count cannot be used together", "use one of them")
 
     def plan() -> Plan:
-        selected = session.connection.account.only(cluster)
-        hsms = session.connection.use(Hsms)
-        return hsms.plan_add(
-            selected, zones or emptiest_zones(selected, count or 1, hsms.old_addresses(selected)), waivers
-        )
+        connection = session.connection
+        selected = connection.account.only(cluster)
+        hsms = connection.use(Hsms)
+        new_zones = zones
+        if not zones:
+            blocked = session.blocked_zones(connection, selected)
+            new_zones = emptiest_zones(selected, count or 1, hsms.old_addresses(selected), blocked)
+        return session.with_guards(connection, hsms.plan_add(selected, new_zones, waivers), waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -87,7 +90,14 @@ def add_hsms(
 )
 @click.argument("hsms", type=Completed("hsm"), nargs=-1, required=True)
 @click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the HSM's cluster.")
-@override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-last-copy", "--allow-old-backup")
+@override_options(
+    "--allow-outage",
+    "--allow-single-az",
+    "--allow-unequal",
+    "--allow-last-copy",
+    "--allow-unreachable",
+    "--allow-old-backup",
+)
 @changes
 @updates_clients
 def remove_hsms(
@@ -101,7 +111,7 @@ def remove_hsms(
     def plan() -> Plan:
         connection = session.connection
         removal = connection.use(Hsms).plan_remove(connection.account.with_hsm(hsms[0], cluster), hsms, waivers)
-        return session.with_key_check(connection, removal, waivers)
+        return session.with_guards(connection, removal, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -119,7 +129,14 @@ def remove_hsms(
     is_flag=True,
     help="Delete the old HSM first and reuse its IP address. Needs 3 other ACTIVE HSMs.",
 )
-@override_options("--allow-outage", "--allow-single-az", "--allow-unequal", "--allow-last-copy", "--allow-degraded")
+@override_options(
+    "--allow-outage",
+    "--allow-single-az",
+    "--allow-unequal",
+    "--allow-last-copy",
+    "--allow-unreachable",
+    "--allow-degraded",
+)
 @changes
 @updates_clients
 def replace_hsm(
@@ -130,7 +147,7 @@ def replace_hsm(
     def plan() -> Plan:
         selected = session.connection.account.with_hsm(hsm, cluster)
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
-        replacement = session.with_key_check(session.connection, replacement, waivers)
+        replacement = session.with_guards(session.connection, replacement, waivers)
         old_hsm = find_hsm(selected, hsm)
         safety_checks = session.connection.use(SafetyChecks)
         if not _only_lacks_counts(replacement) or not safety_checks.has_failed(selected, old_hsm):

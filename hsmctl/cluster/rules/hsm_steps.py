@@ -13,17 +13,21 @@ from datetime import timedelta
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, Partial
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed, StepResults
-from hsmctl.change.rules.plan import Effect, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import DESCRIBES
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 
 USUAL_HSM = timedelta(minutes=6)
 """CreateHsm to ACTIVE took about 313 s on a small hsm2m cluster (a third party's measurement)."""
+
+_SIZE = "size"
+_DEGRADED = "degraded"
+"""The results of a scaling that has not reached its goal."""
 
 _CREATES = (
     "cloudhsm:CreateHsm",
@@ -69,6 +73,8 @@ class FinalSize(Inputs):
 
     total: int | None = None
     """How many HSMs the cluster should have by then."""
+    allow_degraded: str | None = None
+    """The reason for counting a DEGRADED HSM among them."""
 
 
 def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
@@ -80,24 +86,61 @@ def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
     return [HsmDeletion.of(step.inputs) for step in deleting if "hsm" in step.inputs]
 
 
-def ending_with(steps: Sequence[Step], total: int) -> tuple[Step, ...]:
+def deletions_from(step: Step, plan: Plan) -> list[HsmDeletion]:
+    """The deletion of this step and those of later steps; none for another kind of step."""
+    if step.action != ClusterAction.DELETE_HSM:
+        return []
+    deletions = hsm_deletions(plan.steps)
+    return deletions[deletions.index(HsmDeletion.of(step.inputs)) :]
+
+
+def ending_with(steps: Sequence[Step], size: FinalSize) -> tuple[Step, ...]:
     """The steps, of which the last wait for an HSM expects a cluster of this size."""
     changed_steps = list(steps)
     for index, step in reversed(list(enumerate(steps))):
         if step.action in (ClusterAction.WAIT_HSM, ClusterAction.WAIT_GONE):
-            changed_steps[index] = replace(step, inputs={**step.inputs, **FinalSize(total=total).stored()})
+            changed_steps[index] = replace(step, inputs={**step.inputs, **size.stored()})
             break
     return tuple(changed_steps)
 
 
 def unexpected_size(step: Step, cluster: Cluster) -> StepResults:
-    """The result that tells of another size than the step expects, as after a colleague's change; else nothing."""
-    total = FinalSize.of(step.inputs).total
-    size = len(existing_hsms(cluster))
-    if total in (None, size):
+    """The results that tell of DEGRADED HSMs, and of another size than the step expects."""
+    wanted = FinalSize.of(step.inputs)
+    if wanted.total is None:
         return {}
-    says = f"{counted(size, 'HSM')}, not {total}: something else changed the cluster meanwhile; scale it again"
-    return {"size": says}
+    hsms = existing_hsms(cluster)
+    results = {}
+    if degraded_ids := degraded_hsms(cluster):
+        results[_DEGRADED] = " ".join(degraded_ids)
+    if len(hsms) != wanted.total:
+        results[_SIZE] = f"{counted(len(hsms), 'HSM')}, not {wanted.total}"
+    elif degraded_ids and not wanted.allow_degraded:
+        results[_SIZE] = f"{counted(len(hsms) - len(degraded_ids), 'working HSM')}, not {wanted.total}"
+    return results
+
+
+def degraded_hsms(cluster: Cluster) -> list[str]:
+    """The ids of the DEGRADED HSMs."""
+    return [hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED]
+
+
+def check_size(plan: Plan, results: StepResults) -> None:
+    """A script that scales a cluster reads only the exit code.
+
+    Raises:
+        Partial: the cluster has another number of working HSMs than was asked for.
+    """
+    if _SIZE not in results:
+        return
+    what = f"{plan.cluster_id} has {results[_SIZE]}"
+    if _DEGRADED in results:
+        degraded_ids = results[_DEGRADED].split()
+        replacement = Command("hsm replace", degraded_ids[0], cluster=plan.cluster_id)
+        fix = "wait until CloudHSM has replaced it, or run " + replacement
+        raise Partial(what, f"AWS reports {', '.join(degraded_ids)} as DEGRADED", fix)
+    fix = "scale it again; to see its HSMs: " + Command("hsm list", cluster=plan.cluster_id)
+    raise Partial(what, "something else changed the cluster meanwhile", fix)
 
 
 def add_steps(cluster: Cluster, zones: Sequence[str], preconditions: tuple[Precondition, ...] = ()) -> tuple[Step, ...]:

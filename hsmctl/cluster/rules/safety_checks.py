@@ -17,13 +17,16 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.evidence import Failed, Grade, Outcome
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.base.text_format import counted
+from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cluster.rules.count_gaps import CountsByMinute, by_minute, latest, latest_together, recent
 from hsmctl.cluster.rules.lasting_gaps import present_gap, present_gaps
+from hsmctl.host.rules.client_check import ClientState, judge_release
 
 LAST_COPY_WAIVER = "--allow-last-copy"
 
@@ -254,6 +257,32 @@ def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str
     unhealthy_ids = unhealthy.value & {hsm.hsm_id for hsm in remaining}
     findings += [f"CloudWatch reports {hsm_id} as unhealthy" for hsm_id in sorted(unhealthy_ids)]
     return replace(base, holds=not findings, why=", ".join(findings))
+
+
+def supports_type(host: str, state: Outcome[ClientState], hsm_type: str) -> Precondition:
+    """The components of the SDK on a client host can connect to HSMs of this type."""
+    check = Command("client check", host, cluster=SAME_CLUSTER)
+    base = Precondition(
+        what=f"the SDK on {host} supports {hsm_type}",
+        problem=f"the SDK on {host} is too old",
+        holds=False,
+        fix="fix what " + check + " reports, or " + waive(ALLOW_STALE),
+        waiver=ALLOW_STALE,
+    )
+    if isinstance(state, Failed):
+        return unreadable(base, state)
+    versions = {component.name: component.version for component in state.value.components if component.own_tool}
+    too_old = []
+    for name, version in versions.items():
+        level, says = judge_release(version, hsm_type, name)
+        if level is FindingLevel.BAD:
+            too_old.append(f"{name} {says}")
+    if too_old:
+        return replace(base, why="; ".join(too_old), fix=f"update the SDK on {host}, or " + waive(ALLOW_STALE))
+    if not any(versions.values()):
+        return replace(base, unknown=True, why="no component tells its version")
+    why = ", ".join(f"{name} {version or 'of unknown version'}" for name, version in versions.items())
+    return replace(base, holds=True, why=why)
 
 
 def newest_ready(backups: Sequence[Backup], cluster_id: str) -> Backup | None:

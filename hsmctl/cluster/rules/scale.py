@@ -25,14 +25,20 @@ class ScaleChange:
     """The HSMs to remove, in the order of their deletion."""
 
 
-def emptiest_zones(cluster: Cluster, count: int, preferred: Collection[str] = ()) -> tuple[str, ...]:
-    """The zones for `count` more HSMs that keep the zones balanced, the emptiest first, then the `preferred`."""
+def emptiest_zones(
+    cluster: Cluster, count: int, preferred: Collection[str] = (), blocked: Mapping[str, int] | None = None
+) -> tuple[str, ...]:
+    """The zones for `count` more HSMs that keep the zones balanced, the emptiest first, then the `preferred`.
+
+    `blocked` counts by zone the clients that cannot reach it; only the zones that most clients reach are used.
+    """
+    blocked_clients = Counter(blocked)
     counts = hsm_counts(cluster)
     zones = []
     if not counts:
         return ()
     for _ in range(count):
-        zone = min(counts, key=lambda name: (counts[name], name not in preferred, name))
+        zone = min(counts, key=lambda name: (blocked_clients[name], counts[name], name not in preferred, name))
         counts[zone] += 1
         zones.append(zone)
     return tuple(zones)
@@ -43,10 +49,12 @@ def hsm_counts(cluster: Cluster) -> dict[str, int]:
     return {zone: len(existing_hsms(cluster, zone)) for zone in sorted(cluster.subnets)}
 
 
-def balanced_counts(cluster: Cluster, total: int, preferred: Collection[str] = ()) -> dict[str, int]:
+def balanced_counts(
+    cluster: Cluster, total: int, preferred: Collection[str] = (), blocked: Mapping[str, int] | None = None
+) -> dict[str, int]:
     """By zone, how many of `total` HSMs it should have: balanced, and with as few changes as possible.
 
-    Among equal zones, the `preferred` get an HSM first.
+    Among equal zones, those with the fewest `blocked` clients get an HSM first, then the `preferred`.
 
     Raises:
         Conflict: the cluster has no subnets.
@@ -60,7 +68,11 @@ def balanced_counts(cluster: Cluster, total: int, preferred: Collection[str] = (
         )
     per_zone, remainder = divmod(total, len(counts))
     active_counts = Counter(hsm.zone for hsm in cluster.active_hsms)
-    fullest = sorted(counts, key=lambda zone: (-counts[zone], -active_counts[zone], zone not in preferred, zone))
+    blocked_clients = Counter(blocked)
+    fullest = sorted(
+        counts,
+        key=lambda zone: (-counts[zone], -active_counts[zone], blocked_clients[zone], zone not in preferred, zone),
+    )
     balanced = dict.fromkeys(counts, per_zone)
     for zone in fullest[:remainder]:
         balanced[zone] += 1

@@ -10,6 +10,7 @@ from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import some
 from hsmctl.cluster.rules.client_ownership import STRANDED
+from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
@@ -146,6 +147,8 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
     """The client hosts that are not configured for the current HSMs; without any of them no application starts."""
     if not all(hsm.state.settled for hsm in facts.cluster.hsms):
         return  # the addresses are about to change
+    if not existing_hsms(facts.cluster):
+        return  # a parked cluster has no addresses to configure
     for open_problem in facts.open_problems:
         stored = open_problem.finding
         client = stored.subject.name

@@ -3,10 +3,13 @@
 Equal counts prove nothing: an HSM that has the only copy of one key and lacks another has as many keys as the others.
 AWS reports that a key or user is not on every HSM, but not where it is. So it is at risk until it is shown to be on an
 HSM that remains: by a reading of each HSM, or by counts that cover every owner. A guess shows nothing.
+
+Keys that nobody lists show only in the counts, once the listed keys that each HSM lacks are allowed for.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -14,15 +17,18 @@ from urllib.parse import quote
 
 from hsmctl.base.command import SAME_CLUSTER, Command, joined, waive
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import instant, some
+from hsmctl.base.text_format import counted, instant, printable, some
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.rules.count_gaps import by_minute, is_quiet, latest, recent
+from hsmctl.cluster.rules.lasting_gaps import present_gap
 from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER
 from hsmctl.host.rules.user import FULL, HsmUser, Trouble
 from hsmctl.state.rules.observation import RECENT, Finding, Topic
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
@@ -58,6 +64,8 @@ class CopyAtRisk:
     name: str
     says: str
     is_user: bool = False
+    is_unlisted: bool = False
+    """Whether only the counts show it; it is then named after its HSM."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,6 +78,8 @@ class RemovalRisks:
     failure: str = ""
     """Why a check that should have run has not seen the keys of every HSM."""
     unlisted_owners: tuple[str, ...] = ()
+    """The crypto users whose keys were not listed."""
+    owners_to_list: tuple[str, ...] = ()
     """Those whose listing can show where a key is."""
     obstacle: str = ""
     """Why the HSMs were not read one by one."""
@@ -82,7 +92,7 @@ def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, le
     """
     if (evidence.connected or 0) <= leaving:
         evidence = replace(evidence, keys=None, users=None)
-    even_keys = KeyIndex(seen_key(key) for key in evidence.keys or () if key.coverage == FULL and not key.differing)
+    even_keys = _even_keys(evidence)
     even_users = {user.name for user in evidence.users or () if not user.troubles}
 
     def is_uneven(finding: Finding) -> bool:
@@ -135,7 +145,7 @@ def _remaining(evidence: ClusterEvidence, leaving: Collection[str]) -> set[str]:
 def copies_at_risk(
     problems: Sequence[OpenProblem], report: CoverageReport, leaving: Collection[str], began: datetime
 ) -> Iterator[CopyAtRisk]:
-    """These problems by name; if no users were listed, also counts in which every remaining HSM lacks one."""
+    """These problems by name; unless all users were listed, also counts in which every remaining HSM lacks one."""
     for problem in problems:
         finding = problem.finding
         says = finding.says
@@ -143,10 +153,63 @@ def copies_at_risk(
             says += f" (seen {instant(problem.found_in.at)})"
         name = finding.key.label if finding.key else ""
         yield CopyAtRisk(name or finding.name or finding.says, says, finding.subject.topic is Topic.USERS)
+    lists_all_users = report.evidence.users is not None and report.evidence.reaches_all
     for gap in report.findings:
-        is_unexplained = gap.kind is EvidenceKind.COUNT and gap.name == USER_METRIC and report.evidence.users is None
+        is_unexplained = gap.kind is EvidenceKind.COUNT and gap.name == USER_METRIC and not lists_all_users
         if is_unexplained and gap.hsms and {*gap.hsms} >= _remaining(report.evidence, leaving):
             yield CopyAtRisk("", gap.sentence, is_user=True)
+
+
+def unlisted_copies(
+    problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: Collection[str], now: datetime
+) -> Iterator[CopyAtRisk]:
+    """The keys that an HSM must hold alone, because it lacks listed keys and its count is not behind by as many."""
+    series = evidence.series.get(KEY_METRIC, {})
+    last_counts = latest(recent(series, now))
+    listed_keys = sum(key.token for key in evidence.keys or ())
+    if evidence.sees_every_key and max(last_counts.values(), default=0) <= listed_keys:
+        return
+    counts = by_minute(series, sorted(last_counts))
+    lacking = _lacking_keys(problems, evidence, leaving, now, with_new_keys=is_quiet(counts.values()))
+    with_lacking = {
+        hsm_id: {minute: count + lacking[hsm_id] for minute, count in values.items()}
+        for hsm_id, values in counts.items()
+    }
+    remaining = _remaining(evidence, leaving) & counts.keys()
+    for hsm_id in sorted(counts.keys() & {*leaving}):
+        leads = [present_gap(with_lacking[hsm_id], with_lacking[other_id], now).size for other_id in remaining]
+        if lacking[hsm_id] and (lead := min(leads, default=0)):
+            says = (
+                f"{hsm_id} lacks {counted(lacking[hsm_id], 'listed key')} but counts {last_counts[hsm_id]:,}, "
+                f"so it holds {counted(lead, 'key')} that the others lack, unless CloudWatch is late"
+            )
+            yield CopyAtRisk(hsm_id, says, is_unlisted=True)
+
+
+def _lacking_keys(
+    problems: Sequence[OpenProblem],
+    evidence: ClusterEvidence,
+    leaving: Collection[str],
+    now: datetime,
+    *,
+    with_new_keys: bool,
+) -> Counter[str]:
+    """By HSM, how many listed keys it lacks. The counts of a busy cluster may not include its new keys yet."""
+    even_keys = _even_keys(evidence)
+    lacking: Counter[str] = Counter()
+    for problem in problems:
+        finding = problem.finding
+        if not (finding.key and finding.is_partial) or problem.vanished_in or (finding.is_new and not with_new_keys):
+            continue
+        if problem.reading and problem.read_in and now - problem.read_in.at <= RECENT:
+            lacking.update(problem.reading.hsms)
+        elif even_keys.same_as(finding.key) and not evidence.reaches_all:
+            lacking.update(leaving)  # it is missing on an HSM that the host no longer reaches
+    return lacking
+
+
+def _even_keys(evidence: ClusterEvidence) -> KeyIndex:
+    return KeyIndex(seen_key(key) for key in evidence.keys or () if key.coverage == FULL and not key.differing)
 
 
 def why_incomplete(report: CoverageReport) -> str:
@@ -188,18 +251,24 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
         if more := len(risks.copies[_MOST_NAMED:]):
             sentences.append(f"and {more:,} more")
         fix = joined("; or ", _ways_forward(cluster_id, risks))
-        return replace(base, why="; ".join(sentences), fix=fix, waiver=LAST_COPY_WAIVER)
+        return replace(base, why=_with_unlisted("; ".join(sentences), risks), fix=fix, waiver=LAST_COPY_WAIVER)
     if risks.failure:
         unknown = replace(
             base,
             what="the remaining HSMs hold every key",
             unknown=True,
-            why=str(risks.failure),
+            why=_with_unlisted(str(risks.failure), risks),
             fix="fix what " + check + " reports, or " + waive(UNCHECKED_WAIVER),
             waiver=UNCHECKED_WAIVER,
         )
         return unknown.waived_by(inputs.unchecked_reason)
-    return replace(base, holds=True, why=risks.basis)
+    return replace(base, holds=True, why=_with_unlisted(risks.basis, risks))
+
+
+def _with_unlisted(why: str, risks: RemovalRisks) -> str:
+    if not risks.unlisted_owners:
+        return why
+    return joined("; ", (why, f"the keys of {printable(', '.join(sorted(risks.unlisted_owners)))} were not listed"))
 
 
 def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precondition:
@@ -220,6 +289,8 @@ def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precon
 
 def _stored_name(copy: CopyAtRisk) -> str:
     name = quote(copy.name, safe="", errors="replace")
+    if copy.is_unlisted:
+        return f"unlisted:{name}"
     return f"user:{name}" if copy.is_user else name
 
 
@@ -229,9 +300,11 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     if len(repairs) < len(risks.copies):
         repairs.append("follow the steps of " + Command("sync check", cluster=cluster_id))
     yield joined(", then ", repairs)
+    if any(copy.is_unlisted for copy in risks.copies):
+        yield "try again in 5 minutes, if the listed keys have only just gone missing"
     if not all(copy.is_user for copy in risks.copies):
-        if risks.unlisted_owners:
-            yield f"add {some(risks.unlisted_owners)} to crypto_users and store their passwords"
+        if risks.owners_to_list:
+            yield f"add {some(risks.owners_to_list)} to crypto_users and store their passwords"
         if risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
         yield "ask AWS Support (" + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"}) + ")"

@@ -19,6 +19,7 @@ STORE = KeyStore(store_id="cks-1", name="orders", cluster_id=CLUSTER, state="con
 def opened(cluster: Cluster, folder: Path) -> tuple[World, Connection]:
     """A world with this cluster, and hsmctl connected to it."""
     outside = World(plane=FakePlane(cluster))
+    outside.clients.versions = dict.fromkeys(outside.clients.hosts, "5.18.1")
     return outside, outside.hsmctl(folder=folder)
 
 

@@ -414,6 +414,8 @@ class MemoryClients:
     skew: timedelta = timedelta()
     components: tuple[str, ...] = ("cli", "pkcs11")
     host_python: HostPython = STOCK_PYTHON
+    versions: dict[str, str] = field(default_factory=dict)
+    """The version of the SDK by host."""
 
     def names(self) -> tuple[str, ...]:
         return tuple(self.hosts)
@@ -434,6 +436,7 @@ class MemoryClients:
             Component(
                 name=name,
                 path=f"/etc/{name}.cfg",
+                version=self.versions.get(host, ""),
                 mode=self.mode,
                 configuration=ClientConfiguration(clusters=(entry,), retry_mode=self.retry),
             )

@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 from support.model.cloud import Mishaps
-from support.model.judge import Change
+from support.model.judge import SETTLED, Change
+from support.model.timeline import MINUTE
 from support.model.true_cluster import OWNERS, USERS, is_key
 from support.sample_cluster import ZONES, aes
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.settings.entries import TokenEntry
-from hsmctl.base.text_format import counted
 
 SMALL_CLUSTER = "--allow-outage x --allow-single-az x"
 CREATE_CLUSTER = "cluster create --subnet subnet-a --subnet subnet-b --mode fips"
@@ -30,6 +30,22 @@ def remove_hsm(scene):
     _remove(scene, "hsm remove", sorted(hsm_ids))
 
 
+def remove_hsm_that_was_cut_off(scene):
+    """It has missed some keys, and has the only copy of one that this machine cannot list, if there is such a key."""
+    cluster = scene.cluster
+    hsm_id = scene.hsm()
+    listed = [label for label, owner in cluster.owners.items() if owner in scene.machine.owners]
+    unlisted = [label for label in cluster.owners if label not in listed]
+    if listed and unlisted:
+        cluster.lose(scene.chance.choice(unlisted), [other_id for other_id in cluster.hsms if other_id != hsm_id])
+        for label in scene.chance.choices(listed, k=scene.chance.randint(1, 2)):
+            cluster.lose(label, [hsm_id])
+        scene.judge.follow_truth()
+        scene.cloud.timeline.sleep(SETTLED + MINUTE)
+        scene.judge.follow_truth()
+    _remove(scene, "hsm remove", [hsm_id])
+
+
 def replace_hsm(scene):
     keep_ip = scene.chance.choice(("", "--keep-ip"))
     _remove(scene, f"hsm replace {keep_ip} --allow-degraded x", [scene.hsm()])
@@ -42,8 +58,9 @@ def scale(scene, size=None):
     ran = run_change(scene, f"cluster scale {scene.cluster.name} --to {size} {waivers}", _mishaps(scene))
     states = scene.cloud.states(scene.cluster.cluster_id)
     staying = [state for state in states.values() if state is not HsmState.DELETE_IN_PROGRESS]
-    says_size = f"{counted(len(staying), 'HSM')}, not {size}" in ran.out
-    assert ran.code or len(staying) == size or says_size, f"scaling ends with another size: {size} is not {states}"
+    assert ran.code or len(staying) == size, f"scaling ends with another size: {size} is not {states}"
+    unnamed = [hsm_id for hsm_id, state in states.items() if state is HsmState.DEGRADED and hsm_id not in ran.out]
+    assert ran.code or not unnamed, f"scaling does not name a DEGRADED HSM: {unnamed}"
 
 
 def create_cluster(scene):
@@ -132,6 +149,8 @@ def _remove(scene, verb, hsm_ids):
         situations["a last copy was at stake"] += 1
         situations["the last copy of a key was at stake"] += any(map(is_key, at_stake))
         situations["the last copy of a user was at stake"] += not all(map(is_key, at_stake))
+        hidden_keys = [scene.judge.keys_behind_equal_counts(change, cluster, hsm_id) for hsm_id in hsm_ids]
+        situations["the last copy of an unlisted key was at stake"] += any(hidden_keys)
     run_change(scene, line, _mishaps(scene))
 
 
@@ -152,6 +171,7 @@ def _mishaps(scene):
 WEIGHTS = {
     add_hsm: 3,
     remove_hsm: 14,
+    remove_hsm_that_was_cut_off: 3,
     replace_hsm: 3,
     scale: 2,
     create_cluster: 0.3,

@@ -38,7 +38,7 @@ def alter_key(scene):
 
 def create_key(scene):
     """It is copied at once, slowly, or never."""
-    label = scene.cluster.create_key(scene.hsm(), scene.chance.choice(OWNERS))
+    label = scene.cluster.create_key(scene.hsm(), scene.chance.choice(scene.cluster.key_makers))
     if seconds := scene.chance.choice((0.1, 40, 10 * MINUTE, None)):
         scene.cloud.timeline.later(seconds, partial(scene.cluster.repair, label))
 

@@ -201,6 +201,7 @@ class Judge:
         if hsm_id in cluster.reached:
             listed = self.visible(change.machine, cluster, Sight.ALL)
         counts = self._settled_counts(cluster)
+        hidden_keys = self.keys_behind_equal_counts(change, cluster, hsm_id)
         has_most_keys = len(counts) == len(cluster.hsms) and counts.pop(hsm_id, 0) > max(counts.values())
         old_enough = max(change.began, self._cloud.timeline.now - 6 * MINUTE)
         names = []
@@ -208,9 +209,30 @@ class Judge:
             harmed_at = cluster.harmed_at.get(name, LONG_AGO)
             is_reported = name in reported and harmed_at < reported[name]
             is_listed = name in listed and cluster.differs(name, cluster.reached) and harmed_at <= old_enough
-            if is_reported or is_listed or (has_most_keys and is_key(name)):
+            if is_reported or is_listed or (has_most_keys and is_key(name)) or name in hidden_keys:
                 names.append(name)
         return names
+
+    def keys_behind_equal_counts(self, change, cluster, hsm_id):
+        """The last copies of unlisted keys on an HSM that has more unlisted keys than every other.
+
+        That shows in the counts, less the keys that can be listed. Of an HSM that the host does not reach, it is only
+        known that it lacks the reported keys that all others have.
+        """
+        counts = self._settled_counts(cluster)
+        if len(counts) < 2 or counts.keys() != cluster.hsms.keys() or hsm_id not in counts:
+            return []
+        if counts.keys() - {hsm_id, *cluster.reached}:
+            return []
+        listed = set(filter(is_key, self.visible(change.machine, cluster, Sight.ALL)))
+        located = listed
+        if hsm_id not in cluster.reached:
+            reported = self._knowledge[change.machine.name, cluster].reported
+            located = {name for name in listed & reported.keys() if cluster.copies(name, cluster.reached)}
+        rest = {member_id: len(hsm.keys.keys() - located) for member_id, hsm in cluster.hsms.items()}
+        if rest.pop(hsm_id) <= max(rest.values()):
+            return []
+        return [name for name in cluster.last_copies(hsm_id) if is_key(name) and name not in listed]
 
     def _judge_deletion(self, cluster, hsm_id):
         """It runs inside the command, which would take an exception for a bug of its own."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import count
+from itertools import count, islice
 
 from support.host.memory_clients import ADMIN_PASSWORD, Stored
 from support.model.timeline import HOUR, LONG_AGO, MINUTE, moment
@@ -13,6 +13,8 @@ from support.model.timeline import HOUR, LONG_AGO, MINUTE, moment
 from hsmctl.cluster.rules.audit_log import AuditEntry
 
 OWNERS = ("cu_ops", "cu_pay")
+UNLISTED_OWNER = "cu_vault"
+"""No machine has its password."""
 USERS = (*OWNERS, "cu_batch", "cu_report")
 ITEM_NAME = re.compile(r"\b(?:kek-\d+|tmp-\d+|cu_[a-z]+)\b")
 CRYPTO_USER = Stored("crypto-user", ADMIN_PASSWORD)
@@ -67,6 +69,7 @@ class TrueCluster:
         self.former_hsms = {}
         self.owners = {label: copy.owner for label, copy in keys.items()}
         """Of every key that ever existed, apart from the short-lived ones of applications."""
+        self.key_makers = OWNERS
         self.made_at = {}
         self.seen_too_early = set()
         """The keys that a machine has listed before their creation, going by its slow clock."""
@@ -91,6 +94,16 @@ class TrueCluster:
     def reached(self):
         """The HSMs that the client host is connected to."""
         return [hsm_id for hsm_id, hsm in self.hsms.items() if not hsm.is_dead and not hsm.is_cut_off]
+
+    def add_unlisted_owner(self):
+        """It has always been there, with two keys."""
+        self.key_makers = (*OWNERS, UNLISTED_OWNER)
+        keys = {f"kek-{handle}": KeyCopy(handle, UNLISTED_OWNER) for handle in islice(self._handles, 2)}
+        self.owners |= dict.fromkeys(keys, UNLISTED_OWNER)
+        for hsm in self.hsms.values():
+            hsm.keys |= keys
+            hsm.users[UNLISTED_OWNER] = CRYPTO_USER
+            hsm.counts = [(LONG_AGO, (len(hsm.keys), len(hsm.users)))]
 
     def copies(self, name, among=None):
         hsm_ids = self.hsms if among is None else among
@@ -205,7 +218,7 @@ class TrueCluster:
         if len(self._temporary_keys) > self._chance.randrange(8):
             self.delete(self._temporary_keys.pop(0), self.hsms)
         elif self.reached:
-            label = self.create_key(self._chance.choice(self.reached), self._chance.choice(OWNERS), "tmp")
+            label = self.create_key(self._chance.choice(self.reached), self._chance.choice(self.key_makers), "tmp")
             self._temporary_keys.append(label)
             self._timeline.later(self._chance.uniform(0.02, 2), partial(self.repair, label))
         rest = max(0, self._timeline.wakes_at - self._timeline.now - _BUSY_SECONDS)

@@ -33,6 +33,7 @@ ACTIONS = {action.__name__: action for action in _WEIGHTS}
 SITUATIONS = (
     "the last copy of a key was at stake",
     "the last copy of a user was at stake",
+    "the last copy of an unlisted key was at stake",
     "a last copy was given up with --allow-last-copy",
     "a reported key still differed",
     "a reported user still differed",
@@ -73,6 +74,7 @@ class Setting:
     owners: tuple[tuple[str, ...], ...] = (OWNERS, OWNERS[:1])
     """The crypto users of each machine."""
     minutes_ahead: tuple[int, ...] = (0, 0)
+    has_unlisted_owner: bool = False
 
 
 class Step(NamedTuple):
@@ -135,6 +137,9 @@ class Walk:
         self.judge = Judge(self.cloud, self.machines, situations)
         self.first_lines = {}
         """The command line that began each interrupted operation."""
+        if setting.has_unlisted_owner:
+            for cluster in self.clusters:
+                cluster.add_unlisted_owner()
         if setting.changes_an_hour:
             self.clusters[0].keep_busy(setting.changes_an_hour)
         self.cloud.timeline.sleep(HOUR)
@@ -247,6 +252,7 @@ def drawn(seed):
         changes_an_hour=chance.choice((0, 0, 0, 12, 120, 600)),
         owners=(chance.choice((OWNERS, OWNERS, OWNERS[:1])), chance.choice((OWNERS, OWNERS[:1], OWNERS[1:], ()))),
         minutes_ahead=chance.choice(((0, 0), (0, 4), (0, -4), (3, -2))),
+        has_unlisted_owner=chance.random() < 0.6,
     )
     steps = [
         Step(action.__name__, chance.randrange(1000), int(chance.random() < 0.4), int(chance.random() < 0.12))

@@ -21,7 +21,7 @@ from pathlib import Path
 from support.host.memory_clients import MemoryCluster
 from support.world import HSMS, NOW, ZONES, World, hsm, three_hsms
 
-from hsmctl.app.plans import with_key_check
+from hsmctl.app.plans import with_guards
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
@@ -241,7 +241,7 @@ class BusyDay:
             cluster = self._cluster(began)
             self.world.plane.held[cluster.cluster_id] = cluster
             plan = connection.use(Hsms).plan_remove(cluster, [self.chance.choice(HSMS)], {})
-            plan = with_key_check(connection, plan, {})
+            plan = with_guards(connection, plan, {})
             tally["tries"] += 1
             tally["passed"] += not plan.unmet
             tally["took over a minute"] += self.world.clock.monotonic() - began > MINUTE
