@@ -1,4 +1,4 @@
-"""No HSM is deleted unasked while it is the only one that a client reaches, and new ones go where clients reach them."""
+"""Removing the only HSM that a client reaches needs a waiver, and new HSMs go where the clients reach them."""
 
 from __future__ import annotations
 
