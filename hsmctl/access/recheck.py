@@ -71,7 +71,7 @@ class Rechecks(Service):
             elif to_check & {Topic.USERS, Topic.POLICIES, *_WITH_LOGIN}:
                 if not (may_log_in and to_check & _WITH_LOGIN):
                     levels -= {EvidenceLevel.LOGIN}
-                self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, every_user=True)
+                self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, may_prompt=True)
         except HsmctlError as error:
             _logger.info("could not recheck the known problems of %s: %s", cluster_id, error)
 

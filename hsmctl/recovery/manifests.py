@@ -54,7 +54,7 @@ class Manifests(Service):
         """
         crypto_user(self.connection, cluster.cluster_id)  # a prompt comes before the time limit starts
         report = self.use(EvidenceChecks).check(
-            cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds
+            cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds, may_prompt=True
         )
         manifest = _manifest(report, self.clock.now())
         signed = SignedManifest.of(manifest, key)
@@ -105,7 +105,7 @@ def _manifest(report: CoverageReport, now: datetime) -> Manifest:
     if against := _unhealthy(report):
         hint = Command("sync check", cluster=seen.cluster_id, options={"--via": "login"})
         raise Conflict(f"cannot sign a manifest: {seen.cluster_id} could not be confirmed healthy", against, hint)
-    keys = key_entries(seen.keys or ())
+    keys = key_entries([key for key in seen.keys or () if seen.listed_by[key.reference] == seen.as_user])
     return Manifest(
         cluster_id=seen.cluster_id,
         taken_at=now,

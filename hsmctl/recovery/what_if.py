@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -79,7 +80,7 @@ class WhatIfs(Service):
             return lambda cluster, seconds: tuple(
                 connection.use(ReplicaChecks).readings(connection.replicas(cluster), seconds=seconds)
             )
-        check = self.use(EvidenceChecks).check
+        check = partial(self.use(EvidenceChecks).check, may_prompt=True)
         levels = frozenset(EvidenceLevel if login else [EvidenceLevel.CONTROL])
         return lambda cluster, seconds: check(cluster, levels, None, connection.clock.monotonic() + seconds).evidence
 

@@ -41,7 +41,7 @@ class PeriodicSyncChecks(Service):
                 return  # the others are first next time
             self._attempts[cluster.cluster_id] = self.clock.now()
             try:
-                self._check(cluster)
+                yield from self._check(cluster)
             except HsmctlError as error:
                 yield f"no sync check of {cluster.cluster_id}: {error}"
 
@@ -62,22 +62,28 @@ class PeriodicSyncChecks(Service):
     def _unchecked_for(self, cluster: Cluster, every: timedelta) -> timedelta:
         now = self.clock.now()
         long_ago = now - max(timedelta(days=1), every)
-        context = self.connection.context_of(cluster)
         memory = recall(self.connection.history, cluster.cluster_id, now)
-        checks = [memory.last_key_check(user) for user in context.checked_users]
+        checks = [memory.last_key_check(user) for user in self._stored_users(cluster) or ("",)]
         listed_at = min(check.at if check and check.at < now + every else long_ago for check in checks)
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
 
-    def _check(self, cluster: Cluster) -> None:
-        context = self.connection.context_of(cluster)
+    def _check(self, cluster: Cluster) -> Iterator[str]:
+        """Check it as the users whose passwords are stored; yields which users of its settings that leaves out."""
         if not self.connection.host_names(cluster):
             raise UsageError("it has no client host", hint=ADD_CLIENT)
-        if not context.user:
-            raise UsageError("it has no crypto user", hint=ADD_CRYPTO_USER)
-        passwords = {user.lower(): context.passwords.get(user.lower()) for user in context.crypto_users}
-        passwords[context.user.lower()] = context.password
-        for user, password in passwords.items():
-            if not is_stored(password):
-                raise UsageError(f"the password of {user} is not stored", "an exporter cannot ask for it")
+        named_users = self.connection.named_crypto_users(cluster.cluster_id)
+        if not named_users:
+            raise UsageError("it has no crypto user with a password", hint=ADD_CRYPTO_USER)
+        stored_users = self._stored_users(cluster)
+        if not stored_users:
+            raise UsageError(f"the password of {named_users[0]} is not stored", "an exporter cannot ask for it")
         deadline = self.clock.monotonic() + CHECK_SECONDS
-        self.use(SyncChecks).check_cluster(cluster, frozenset(EvidenceLevel), deadline=deadline)
+        self.use(SyncChecks).check_cluster(cluster, frozenset(EvidenceLevel), deadline=deadline, may_prompt=False)
+        for user in named_users:
+            if user not in stored_users:
+                yield f"the sync check of {cluster.cluster_id} left out {user}: its password is not stored"
+
+    def _stored_users(self, cluster: Cluster) -> list[str]:
+        """The crypto users that the cluster's settings name, if their passwords are stored."""
+        users = self.connection.named_crypto_users(cluster.cluster_id)
+        return [user for user in users if is_stored(self.connection.checking_source(cluster.cluster_id, user))]

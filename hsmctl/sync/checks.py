@@ -189,16 +189,17 @@ class SyncChecks(Service):
         host: str | None = None,
         deadline: float | None = None,
         *,
+        may_prompt: bool = True,
         absent_users: Collection[str] = (),
     ) -> CoverageReport:
         """Check a cluster by these levels of evidence. It also reports the keys and users that have vanished.
 
-        `deadline` is a monotonic time. The `absent_users` are known not to exist, and do not log in.
+        `deadline` is a monotonic time. The context may name `absent_users`, which the cluster is known to lack.
         """
         checks = self.use(EvidenceChecks)
         began = self.clock.now()
         memory = checks.recall(cluster)
-        report = checks.read(cluster, levels, memory, host, deadline, every_user=True, absent_users=absent_users)
+        report = checks.read(cluster, levels, memory, host, deadline, may_prompt=may_prompt, absent_users=absent_users)
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
         self._remember(cluster.cluster_id, memory, report.observation)
         report = checks.with_steps(cluster, report, memory)

@@ -1,4 +1,4 @@
-"""Collects evidence about a real cluster: AWS's counts, the report of a client host, the keys a crypto user sees.
+"""Collects evidence about a real cluster: AWS's counts, the report of a client host, the keys of crypto users.
 
 If one level of evidence cannot be read, the reason is reported and the others are still used. The cluster is not
 changed, and no key is used. What a client host has shown is stored as an observation.
@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster, HsmState
-from hsmctl.base.errors import Conflict, Denied, HsmctlError
+from hsmctl.base.errors import Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.clients import has_client_host
@@ -24,13 +24,13 @@ from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
-from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed
 from hsmctl.host.rules.user import Role
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Sighting
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -46,15 +46,15 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.evidence.key_ages import key_ages, listed_at, listing_details
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
+from hsmctl.sync.rules.key_listing import KeyListing
 from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
 from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.rules.situation import Situation, earlier_actions
-from hsmctl.sync.second_listing import listed_again
-from hsmctl.token.login import Login
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
+    from hsmctl.host.io.cli_session import CliSession
 
 _logger = logging.getLogger(__name__)
 _LOG_PERIOD = timedelta(hours=24)
@@ -71,9 +71,6 @@ _LAST_PART = 0.15
 """The largest part of the time limit that those seconds take."""
 _MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
-_Logins = Callable[[], Sequence[Login]]
-"""Reads the passwords of crypto users, once the client host has answered."""
-
 
 class EvidenceChecks(Service):
     """Checks clusters whose HSMs cannot be read one by one."""
@@ -86,17 +83,14 @@ class EvidenceChecks(Service):
         deadline: float | None = None,
         metrics: RecentMetrics | None = None,
         *,
-        every_user: bool = False,
-        absent_users: Collection[str] = (),
+        may_prompt: bool = False,
     ) -> CoverageReport:
         """Judge a cluster as `read` does, and store what a client host has shown. It does not count as a sync check."""
         if levels == {EvidenceLevel.CONTROL}:
             return self.read(cluster, levels, Memory(), host, deadline, metrics)
         began = self.clock.now()
         memory = self.recall(cluster)
-        report = self.read(
-            cluster, levels, memory, host, deadline, metrics, every_user=every_user, absent_users=absent_users
-        )
+        report = self.read(cluster, levels, memory, host, deadline, metrics, may_prompt=may_prompt)
         return self.observe(cluster, report, memory, began, deadline)
 
     def read(
@@ -108,14 +102,15 @@ class EvidenceChecks(Service):
         deadline: float | None = None,
         metrics: RecentMetrics | None = None,
         *,
-        every_user: bool = False,
+        may_prompt: bool = False,
         absent_users: Collection[str] = (),
     ) -> CoverageReport:
         """Read these levels of evidence and judge them.
 
         With a `deadline`, a monotonic time, AWS and the client host are read at the same time. If one of them is late,
-        the report uses the other. Checks of several clusters can share their `metrics`. With `every_user`, the keys of
-        the context's further crypto users are listed too, unless they are known to be `absent_users`.
+        the report uses the other. Checks of several clusters can share their `metrics`. Keys are listed as every crypto
+        user whose password is stored or, with `may_prompt`, can be asked for. The context may name `absent_users`,
+        which the cluster is known to lack.
 
         Raises:
             Unreachable: nothing answered by the deadline.
@@ -131,21 +126,14 @@ class EvidenceChecks(Service):
             degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),
         )
         metrics = metrics or RecentMetrics(self.connection, [cluster])
-        has_anchors = cluster.hsm_type != _TYPE_WITHOUT_MTLS
         parts: dict[EvidenceLevel, Callable[[], ClusterEvidence]] = {}
         if EvidenceLevel.CONTROL in levels:
             parts[EvidenceLevel.CONTROL] = lambda: _with_counts(description, metrics, self.clock.now())
-
-        def further_logins() -> Sequence[Login]:
-            if not every_user:
-                return ()
-            return self.connection.further_logins(cluster.cluster_id, without=absent_users)
-
+        host_deadline = self._host_deadline(deadline) if deadline else deadline
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
             parts[EvidenceLevel.HOST] = lambda: self._host(
-                description, levels, host, has_anchors=has_anchors, further_logins=further_logins
+                description, levels, host, host_deadline, may_prompt=may_prompt, absent_users=absent_users
             )
-        host_deadline = self._host_deadline(deadline) if deadline else deadline
         evidence = _joined(description, self._read(parts, host_deadline))
         if EvidenceLevel.CONTROL in levels and _seems_silent(evidence):
             evidence = self._with_more(lambda so_far: _with_health(so_far, metrics), evidence, deadline)
@@ -372,44 +360,56 @@ class EvidenceChecks(Service):
         evidence: ClusterEvidence,
         levels: frozenset[EvidenceLevel],
         host: str | None,
+        deadline: float | None,
         *,
-        has_anchors: bool,
-        further_logins: _Logins,
+        may_prompt: bool,
+        absent_users: Collection[str],
     ) -> ClusterEvidence:
         """Add the report of a client host, and the keys if the level `login` is wanted."""
         try:
             with self.connection.console.open(evidence.cluster_id, host) as console:
-                evidence = _reported(evidence, console, anchors=has_anchors)
+                evidence = _reported(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
                 if EvidenceLevel.LOGIN not in levels:
                     return evidence
-                return self._keys(evidence, console, anchors=has_anchors, further_logins=further_logins)
+                logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or (), may_prompt=may_prompt)
+                return self._with_keys(evidence, console, logins, deadline, absent_users)
         except HsmctlError as error:
             if host and (isinstance(error, NotServed) or host not in self.connection.host_names(evidence.cluster_id)):
                 evidence = replace(evidence, asked_wrong_host=True)
             return _failed(evidence, EvidenceLevel.HOST, error)
 
-    def _keys(
-        self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool, further_logins: _Logins
+    def _with_keys(
+        self,
+        evidence: ClusterEvidence,
+        console: CliConsole,
+        logins: ListingLogins,
+        deadline: float | None,
+        absent_users: Collection[str],
     ) -> ClusterEvidence:
-        """Add the keys that the context's crypto users can see, and whether mTLS is enforced."""
-        try:
-            first = self.connection.checking_login(evidence.cluster_id)
-            for login in filter(None, (first, *further_logins())):
-                try:
-                    with console.login(login, Role.CRYPTO_USER) as session:
-                        keys, total = listed_again(session, *session.keys(), self.connection)
-                        evidence = _with_keys(evidence, login.user, keys, total)
-                        if anchors and not evidence.enforcement:
-                            evidence = replace(evidence, enforcement=session.enforcement())
-                except Denied as error:
-                    evidence = self._denied(evidence, login.user, error)
-                except Conflict as error:  # such as a user that does not exist; the others can still log in
-                    evidence = _failed(evidence, EvidenceLevel.LOGIN, error)
-        except HsmctlError as error:
-            return _failed(evidence, EvidenceLevel.LOGIN, error)
+        """Add the keys that these crypto users list, and whether mTLS is enforced."""
+        enforcement = ""
+
+        def read_enforcement(session: CliSession) -> None:
+            nonlocal enforcement
+            if evidence.hsm_type != _TYPE_WITHOUT_MTLS and not enforcement:
+                enforcement = session.enforcement()
+
+        listing_deadline = None
+        if deadline and len(logins.logins) > 1:  # so that a late user does not cost the keys of the others
+            listing_deadline = self._host_deadline(deadline)
+        listings = self.use(KeyListings)
+        listing = listings.through(console, logins, deadline=listing_deadline, after_listing=read_enforcement)
+        evidence = replace(_with_listing(evidence, listing), enforcement=enforcement)
+        for user, error in listing.errors.items():
+            if user in absent_users:
+                continue
+            if isinstance(error, Denied) or user in logins.left_out.errors:
+                evidence = self._denied(evidence, user, error)
+            else:
+                evidence = _failed(evidence, EvidenceLevel.LOGIN, error)
         return evidence
 
-    def _denied(self, evidence: ClusterEvidence, user: str, error: Denied) -> ClusterEvidence:
+    def _denied(self, evidence: ClusterEvidence, user: str, error: HsmctlError) -> ClusterEvidence:
         """Add the reason why a crypto user could not log in, and where its password is stored."""
         source = self.connection.checking_source(evidence.cluster_id, user)
         stored = self.use(ReplacedPasswords).stored_password(evidence.cluster_id, user.lower(), source)
@@ -492,19 +492,17 @@ def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) 
         return _failed(evidence, EvidenceLevel.HOST, error)
 
 
-def _with_keys(evidence: ClusterEvidence, user: str, keys: Sequence[ReportedKey], total: int | None) -> ClusterEvidence:
-    """Add the keys that one crypto user lists; several users see a public or shared key."""
-    if evidence.keys is None:
-        return replace(evidence, as_user=user, keys=tuple(keys), total=total)
-    references = {key.reference for key in evidence.keys}
-    new_keys = tuple(key for key in keys if key.reference not in references)
-    listed_twice = len(keys) - len(new_keys)
+def _with_listing(evidence: ClusterEvidence, listing: KeyListing) -> ClusterEvidence:
+    evidence = replace(evidence, unlisted=listing.unlisted)
+    if not listing.listed_by:
+        return evidence
     return replace(
         evidence,
-        other_users=(*evidence.other_users, user),
-        listed_by={**evidence.listed_by, **{key.reference: user for key in new_keys}},
-        keys=(*evidence.keys, *new_keys),
-        total=(evidence.total or len(references)) + (total or len(keys)) - listed_twice,
+        as_user=listing.listed_by[0],
+        other_users=listing.listed_by[1:],
+        listed_by=listing.lister,
+        keys=listing.keys,
+        total=len(listing.keys) + listing.missed_keys,
     )
 
 

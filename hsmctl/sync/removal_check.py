@@ -165,9 +165,7 @@ class _Search:
             levels.add(EvidenceLevel.LOGIN)
         deadline = self._service.clock.monotonic() + _SECONDS
         try:
-            report = self._service.use(EvidenceChecks).check(
-                cluster, frozenset(levels), deadline=deadline, every_user=True, absent_users=self._typed_users
-            )
+            report = self._service.use(EvidenceChecks).check(cluster, frozenset(levels), deadline=deadline)
         except HsmctlError as error:
             failures = {EvidenceLevel.HOST: str(error)}
             report = judge(ClusterEvidence(cluster_id=cluster.cluster_id, active=(), failures=failures))

@@ -178,7 +178,7 @@ class KeyRepair(Service):
 
     def _steps_for_missing(self, cluster: Cluster, access: AdminAccess, key: ReportedKey) -> tuple[NextStep, ...]:
         """What a sync check advises for a key that is not on every HSM."""
-        report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), access.host or None)
+        report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), access.host or None, may_prompt=True)
         return next((finding.steps for finding in report.findings if key.reference in finding.references), ())
 
     def _hold(self, step: Step, _: StepResults) -> Wait[StepResults]:

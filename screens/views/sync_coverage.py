@@ -139,7 +139,8 @@ def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
 
 def _unseen(row: Compared, evidence: ClusterEvidence) -> Clue:
     if row.kind is EvidenceKind.KEY and evidence.keys is not None:
-        says = "A crypto user lists only its own, shared and public keys. Add the owners to the setting crypto_users."
+        reasons = "; ".join(f"{other.user}: {other.why}" for other in evidence.unlisted)
+        says = f"A crypto user lists only its own, shared and public keys. Not listed: {reasons}."
         return Clue(f"These keys are not visible to {user_names(evidence.as_users)}", says, "")
     why = " ".join(evidence.failures.values()) or "This check left them out; :check --via login reads them."
     return Clue("Not checked", why, "")

@@ -175,7 +175,7 @@ def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     page.replacements[EXAMPLE_HSM] = failed
     results = page.follow()
     assert f"{failed} is unhealthy" in output(results, "# exit 1")
-    assert "Incomplete. Checked 2 keys" in output(results, "# exit 6")
+    assert re.search(r"Incomplete. Checked (all )?2 ", output(results, "# exit 6"))
     assert f"Type {cluster('orders')['ClusterId'][-6:]} " in output(results, "hsm remove")
     assert "No problems" in output(results, "--host")
     assert "2 clients configured" in output(results, "client check")
@@ -186,7 +186,8 @@ def test_restore_a_backup(lab: Rehearsal) -> None:
     page = procedure(lab, "recovery", "Restore a backup")
     page.replacements[EXAMPLE_BACKUP] = re.search(r"backup-\w+", page.run("backup list").text)[0]
     results = page.follow(until="client configure")
-    assert "No differences found in 2 keys" in output(results, "sync check")  # orders-kek, and billing's public key
+    # The keys are orders-kek and billing's pair, of which the context's own user sees the public half.
+    assert re.search(r"No differences found in (all 3|2 of 3|2) keys", output(results, "sync check"))
     assert "billing" in output(results, "user list")
     page.configure('[context.prod.cluster.restored]\nclients = ["app3", "app2"]')
     assert "connected to 2 of 2 ACTIVE HSMs" in output(page.follow(), "client add")

@@ -47,13 +47,16 @@ def lacking_a_key() -> World:
 
 
 async def test_what_agrees_is_reported_with_its_scope() -> None:
-    async with opened(world(2), PROD, (120, 40)) as stage:
+    made = world(2)
+    for users in made.consoles.cluster.users.values():
+        users["payments"] = users["crypto_user"]
+    async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("s")
         await stage.sees("NOT CHECKED")
         await stage.press("c")
-        await stage.sees_line("✓ PASSED", "No differences found in 2 keys")
-        await stage.sees("compared by count only", 'cluster-coverage is "full"')
-        await stage.sees_line("? 3 keys", "not visible to crypto_user")
+        await stage.sees_line("✓ PASSED", "No differences found in 2 of 5 keys")
+        await stage.sees("of payments, were", 'cluster-coverage is "full"')
+        await stage.sees_line("? 3 keys", "of payments, not listed")
         await stage.sees_line(f"✓ {HSMS[0]}", "1a", " 5 ")
         await stage.press("a")
         await stage.sees_line("✓ key-1", "on every HSM")
@@ -106,7 +109,7 @@ async def test_a_client_host_that_is_gone_is_unknown_and_the_counts_stay() -> No
 async def test_the_lab_is_checked_as_a_real_cluster_until_its_own_way_is_asked_for() -> None:
     async with opened(world(), replace(lab_context(), clients=PROD.clients), (120, 40)) as stage:
         await stage.press("s")
-        await stage.sees("Checked 5 keys as crypto_user through app1", "Per HSM")
+        await stage.sees("Checked all 5 keys of crypto_user through app1", "Per HSM")
         await stage.press("7")
         await stage.enter("check --via lab-node")
         await stage.sees("Key matrix", "which only the lab allows", "No differences found in 5 keys on 3 HSMs")

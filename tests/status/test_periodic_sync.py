@@ -92,7 +92,6 @@ def test_a_server_checks_its_clusters_and_leaves_unprobed_ones_to_others(world, 
     ("change", "says"),
     [
         ({"password": Source(SourceKind.PROMPT)}, "the password of crypto_user is not stored"),
-        ({"crypto_users": ("app_cu",)}, "the password of app_cu is not stored"),
         ({"user": ""}, "it has no crypto user"),
     ],
 )
@@ -100,6 +99,13 @@ def test_a_check_that_cannot_run_says_why_and_does_not_count(world, prod, tmp_pa
     text, warnings = written(world, replace(prod, **change), tmp_path, "--sync-every", "5m")
     assert f"no sync check of {CLUSTER}: {says}" in warnings
     assert series(text, "hsmctl_last_sync_check_time_seconds") == []
+
+
+def test_a_password_that_is_not_stored_costs_only_the_keys_of_its_user(world, prod, tmp_path):
+    text, warnings = written(world, replace(prod, crypto_users=("app_cu",)), tmp_path, "--sync-every", "5m")
+    assert "left out app_cu: its password is not stored" in warnings
+    assert [cause for cause, _ in key_problems(text)] == ["missing"]
+    assert series(text, "hsmctl_last_key_check_time_seconds") == []
 
 
 def test_the_file_is_written_although_the_clusters_to_check_cannot_be_listed(world, prod, tmp_path):

@@ -23,6 +23,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, HsmCounts
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.result import EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 
@@ -97,6 +98,8 @@ class Coverage:
     not_checked: str | None
     as_users: tuple[str, ...]
     """The crypto users that listed keys."""
+    key_scope: KeyScope | None
+    """Whose keys were listed, and whose were not; null if no crypto user listed any."""
     compared: tuple[ComparedItem, ...]
     """What agrees, and what was not seen."""
     hsms: tuple[HsmCounts, ...]
@@ -125,6 +128,7 @@ def coverage_document(result: EvidenceResult, aws_requests: int) -> Coverage:
         checked=report.checked,
         not_checked=report.not_checked or None,
         as_users=evidence.as_users,
+        key_scope=evidence.key_scope,
         compared=report.compared,
         hsms=report.hsms,
     )

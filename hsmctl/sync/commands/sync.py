@@ -192,6 +192,8 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
     )
     if result.report.evidence.keys is None and request.via != EvidenceLevel.CONTROL:
         _advise_setting(session, result)
+    elif (scope := result.report.evidence.key_scope) and scope.fix and not result.report.problems:
+        session.out.advise(scope.fix)
     return code
 
 

@@ -141,7 +141,7 @@ def test_the_end_of_a_log_that_is_too_long_shows_the_age(world):
 
     connection = world.hsmctl(CONTEXT)
     connection.outside[AwsAuditLog] = LongLogs()
-    report = connection.use(EvidenceChecks).check(three_hsms(), frozenset(EvidenceLevel))
+    report = connection.use(EvidenceChecks).check(three_hsms(), frozenset(EvidenceLevel), may_prompt=True)
     assert report.exit_code == ExitCode.PARTIAL
 
 

@@ -52,7 +52,7 @@ def check(made: World, *more: str) -> Ran:
 def test_a_real_cluster_is_asked_at_every_level_and_called_reported() -> None:
     ran = check(world())
     assert ran.code == ExitCode.OK
-    assert ran.out == "✓ No differences found in 5 keys and 3 users on 3 HSMs.\n"
+    assert ran.out == "✓ No differences found in all 5 keys of crypto_user, on 3 HSMs.\n"
 
 
 def test_the_lab_is_looked_at_as_aws_is_once_it_has_a_client_host() -> None:
@@ -72,8 +72,8 @@ def test_the_lab_is_looked_at_as_aws_is_once_it_has_a_client_host() -> None:
 def test_keys_that_the_user_does_not_see_are_said_and_may_be_demanded() -> None:
     ran = check(world(2), "--require-scope", "full")
     assert ran.code == ExitCode.PARTIAL
-    assert ran.out.endswith("3 keys of other users were compared by count only.\n")
-    assert check(world(2), "-o", "nagios").out.startswith("SYNC OK - No differences found in 2 keys")
+    assert ran.out.endswith("AWS's last count had 3 more keys.\n")
+    assert check(world(2), "-o", "nagios").out.startswith("SYNC OK - No differences found in all 2 keys")
     assert check(world(5), "--require-scope", "full").code == ExitCode.OK
 
 

@@ -26,7 +26,8 @@ from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
+from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser
+from hsmctl.sync.rules.key_scope import KeyScope, UnlistedUser
 
 KEY_METRIC = "HsmKeysTokenOccupied"
 USER_METRIC = "HsmUsersAvailable"
@@ -312,16 +313,18 @@ class ClusterEvidence:
     other_users: tuple[str, ...] = ()
     """The further crypto users that listed keys."""
     listed_by: Mapping[str, str] = field(default_factory=dict)
-    """Which of these listed a key that the first does not see, by its reference."""
+    """By reference, the first crypto user that listed a key."""
+    unlisted: tuple[UnlistedUser, ...] = ()
+    """The crypto users whose keys were not listed, with the reasons; empty if no listing was tried."""
     failed_logins: Mapping[str, HsmctlError] = field(default_factory=dict)
-    """Why the login of a crypto user was denied."""
+    """Why a crypto user could not log in."""
     stored_passwords: Mapping[str, StoredPassword] = field(default_factory=dict)
     """Where the passwords of those users are stored, and when hsmctl last changed them."""
     enforcement: str = ""
     """none, cluster, or another word of the service; empty without a login."""
     keys: tuple[ReportedKey, ...] | None = None
     total: int | None = None
-    """The number of keys that the user can see, as the service reports it."""
+    """The number of keys that these users can see, as the service reports it."""
     failures: Mapping[EvidenceLevel, str] = field(default_factory=dict)
     """Why a level of evidence could not be read."""
     hints: Mapping[EvidenceLevel, str] = field(default_factory=dict)
@@ -339,6 +342,15 @@ class ClusterEvidence:
         if self.as_user:
             return (self.as_user, *self.other_users)
         return ()
+
+    @property
+    def key_scope(self) -> KeyScope | None:
+        """Whose keys were listed, and whose were not; None if no crypto user listed any."""
+        if self.keys is None:
+            return None
+        counts = self.counts.get(KEY_METRIC, {})
+        counted_keys = max(counts.values()) if counts and counts.keys() >= {*self.active} else None
+        return KeyScope.of(sum(key.token for key in self.keys), self.as_users, self.unlisted, counted_keys)
 
     @property
     def missing_keys(self) -> tuple[ReportedKey, ...]:
@@ -392,4 +404,4 @@ class ClusterEvidence:
     def unlisted_owners(self) -> tuple[str, ...]:
         """The users who can own keys and did not log in."""
         others = (user for user in self.users or () if user.name not in map(str.lower, self.as_users))
-        return tuple(user.name for user in others if user.role != Role.ADMIN and not user.role.startswith("internal"))
+        return tuple(user.name for user in others if user.may_own_keys)

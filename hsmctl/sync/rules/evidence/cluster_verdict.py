@@ -106,33 +106,31 @@ class CoverageReport:
                 sentence += f" (and {counted(len(problems) - 1, 'more problem')})"
             return sentence
         evidence = self.evidence
-        listed = [
-            counted(len(part), noun)
-            for noun, part in (("key", evidence.keys), ("user", evidence.users))
-            if part is not None
-        ]
-        what = " and ".join(listed) or "the counts of keys and users"
-        if not listed and (self.findings or self.gap_limit):
-            return f"No lasting differences found in {what}"
-        return f"No differences found in {what} on {counted(len(evidence.active), 'HSM')}"
+        hsms = counted(len(evidence.active), "HSM")
+        if scope := evidence.key_scope:
+            return f"No differences found in {scope.keys}, on {hsms}"
+        if evidence.users is not None:
+            return f"No differences found in {counted(len(evidence.users), 'user')} on {hsms}"
+        if self.findings or self.gap_limit:
+            return "No lasting differences found in the counts of keys and users"
+        return f"No differences found in the counts of keys and users on {hsms}"
 
     @property
     def summary(self) -> str:
-        """The headline, after the verdict if there are problems."""
+        """The headline, after the verdict if there are problems, else before the keys that it leaves out."""
         if self.problems:
             return f"{self.verdict}: {self.headline}"
+        if others := self._other_keys:
+            return f"{self.headline}. {others.removesuffix('.')}"
         return self.headline
 
     @property
     def checked(self) -> str:
         """What was checked and what was not, in sentences."""
-        evidence = self.evidence
-        if evidence.keys is None:
+        scope = self.evidence.key_scope
+        if scope is None:
             return self.not_checked
-        sentence = (
-            f"Checked {counted(len(evidence.keys), 'key')} as {user_names(evidence.as_users)} through {evidence.host}."
-        )
-        return f"{sentence} {self.not_checked}".strip()
+        return f"Checked {scope.keys} through {self.evidence.host}. {self.not_checked}".strip()
 
     @property
     def not_checked(self) -> str:
@@ -143,10 +141,21 @@ class CoverageReport:
             if evidence.counts.get(KEY_METRIC):
                 return f"{what} were not listed, only counted. {self.gap_limit}".strip()
             return f"{what} were not listed."
-        if hidden := _hidden_keys(evidence):
-            verb = "was" if hidden == 1 else "were"
-            return f"{counted(hidden, 'key')} of other users {verb} compared by count only. {self.gap_limit}".strip()
+        if others := self._other_keys:
+            return f"{others} {self.gap_limit}".strip()
         return ""
+
+    @property
+    def _other_keys(self) -> str:
+        """The sentence about the keys that were not listed."""
+        scope = self.evidence.key_scope
+        if scope is None:
+            return ""
+        if scope.complete and scope.unseen_keys:
+            return f"AWS's last count had {counted(scope.unseen_keys, 'more key')}."
+        if self.evidence.counts.get(KEY_METRIC):
+            return scope.others("compared by count")
+        return scope.others()
 
     @property
     def compared(self) -> tuple[ComparedItem, ...]:
@@ -178,11 +187,6 @@ class CoverageReport:
         )
 
 
-def _hidden_keys(evidence: ClusterEvidence) -> int:
-    """How many keys the HSMs count beyond those that were listed."""
-    return max(0, max(evidence.counts.get(KEY_METRIC, {}).values(), default=0) - len(evidence.keys or ()))
-
-
 def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) -> Iterator[ComparedItem]:
     everywhere = "on every connected HSM"
     if evidence.reaches_all:
@@ -202,9 +206,11 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
             yield ComparedItem("Quorum settings", "not checked", checked=False, kind=EvidenceKind.QUORUM)
         else:
             yield ComparedItem("Quorum settings", "match", checked=True, kind=EvidenceKind.QUORUM)
-    if evidence.keys is not None and (hidden := _hidden_keys(evidence)):
-        result = f"not visible to {user_names(evidence.as_users)}"
-        yield ComparedItem(counted(hidden, "key"), result, checked=False, kind=EvidenceKind.KEY)
+    scope = evidence.key_scope
+    if scope and not scope.complete:
+        item = counted(scope.unseen_keys, "key") if scope.unseen_keys else "Other keys"
+        result = f"of {user_names(scope.unlisted_users)}, not listed"
+        yield ComparedItem(item, result, checked=False, kind=EvidenceKind.KEY)
 
 
 def judge(evidence: ClusterEvidence, vanished: Sequence[CoverageFinding] = ()) -> CoverageReport:

@@ -107,7 +107,7 @@ def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: Eviden
         steps = (NextStep(StepAction.CHECK, "Run a sync check", "It shows which key or user differs.", check),)
     else:
         effect = "The listed keys do not explain this: the metrics lag, or keys of other crypto users differ."
-        effect += " To list those, add their owners to crypto_users."
+        effect += " To list those, store the passwords of their owners."
     return CoverageFinding(
         EvidenceKind.COUNT,
         metric,

@@ -72,7 +72,7 @@ class KeyListing:
 
 def key_listing(evidence: ClusterEvidence, began: datetime) -> KeyListing | None:
     """What a check has listed; None if it can have missed keys of its users."""
-    if evidence.keys is None or evidence.failures.keys() - {EvidenceLevel.CONTROL}:
+    if evidence.keys is None or EvidenceLevel.HOST in evidence.failures:
         return None
     if (evidence.connected or 0) < len(evidence.active) + len(evidence.degraded):
         return None

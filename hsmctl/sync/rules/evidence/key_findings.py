@@ -184,7 +184,7 @@ def _conclusion(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
     if not evidence.sees_every_hsm:
         why = "An HSM is joining, leaving, degraded or not connected."
     elif not evidence.sees_every_key:
-        why = "Keys of other crypto users were not listed and can change the counts (setting: crypto_users)."
+        why = "Keys of other crypto users were not listed and can change the counts."
     elif location.hsms:
         why = "Check again in 15 minutes to confirm it."
     else:
