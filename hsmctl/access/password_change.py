@@ -100,7 +100,8 @@ class PasswordChanges(Service):
         if password is None:
             return plan
         stored = self.use(ReplacedPasswords).stored_password(cluster.cluster_id, name, source)
-        was_refused = self.connection.breaker.has_refused(cluster.cluster_id, Login(name, password))
+        login = Login(name, self._readable(FROM_CONTEXT, name, cluster) or password)  # this one knows its source
+        was_refused = self.connection.state.logins.has_refused(self.connection.breaker, cluster.cluster_id, login)
         change = stored.change
         was_left = change and (
             stored.moved_to or change.is_pending or (stored.place and change.left_in == stored.place)

@@ -23,6 +23,10 @@ _logger = logging.getLogger(__name__)
 class LocalLogins:
     """The logins of this machine."""
 
+    def has_refused(self, breaker: FileBreaker, cluster_id: str, login: Login) -> bool:
+        """Whether the cluster is known to have refused this password."""
+        return breaker.has_refused(cluster_id, login)
+
     @contextmanager
     def gate(self, breaker: FileBreaker, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
         """Allow one login as the breaker does, and warn an unattended run whose stored password is refused."""

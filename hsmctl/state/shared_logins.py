@@ -127,6 +127,18 @@ class SharedLogins:
             if own_result != _Result.ACCEPTED:
                 self._note(attempt, _Result.ACCEPTED)
 
+    def has_refused(self, breaker: FileBreaker, cluster_id: str, login: Login) -> bool:
+        """Whether the cluster has refused this password here, or one from this version of its source elsewhere."""
+        if breaker.has_refused(cluster_id, login):
+            return True
+        password = login.password
+        if password.source is None:
+            return False
+        attempt = _Attempt(cluster_id, login.user.lower(), _shared_name(password.source), password.version)
+        with self._bucket.optional("passwords that were refused on other machines are unknown"):
+            return _current_result(self._get(attempt), attempt) is _Result.REFUSED
+        return False
+
     def refused(self) -> Sequence[RefusedLogin]:
         """The blocked sources; raises BucketFailed."""
         refusals = []

@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow, deleted_name
 from support.screens.stage import opened
 from support.world import ACCOUNT, CLUSTER, NOW, REGION
 from textual.events import Key
@@ -97,3 +97,8 @@ def test_an_hsm_is_confirmed_by_the_end_of_its_id_or_of_its_clusters_here_and_on
     for refused, typed in ((plan, "ghijk"), (plan, ""), (two, "fghijk")):
         with pytest.raises(Denied):
             confirm("remove it", refused.confirmation, typed, ids=refused.confirming_ids)
+
+
+def test_a_plan_that_deletes_nothing_can_need_the_end_of_the_id() -> None:
+    assert deleted_name(LONG) == ""
+    assert deleted_name(replace(LONG, confirmed_by=LONG.confirmation)) == CLUSTER

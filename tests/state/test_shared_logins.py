@@ -59,6 +59,24 @@ def test_one_reset_allows_the_whole_team_one_more_login(team, next_machine):
     assert [team.log_in(machine) for machine in (next_machine, "a", "b")] == ["refused", "blocked", "blocked"]
 
 
+def test_an_unlock_knows_that_another_machine_was_refused(team):
+    password = team.folder / "ops"
+    password.write_text("stale password")
+    password.chmod(0o600)
+    source = Source(SourceKind.FILE, (str(password),))
+    context = replace(SHARED, passwords={**SHARED.passwords, "ops": source})
+    for users in team.consoles.cluster.users.values():
+        users["ops"] = replace(users["crypto_user"], failures=5)
+
+    def confirmation():
+        words = ("user", "unlock", "ops", "--dry-run", "-o", "json")
+        return hsmctl(team, *words, context=context, folder=team.folder / "desk").document["data"]["confirmation"]
+
+    assert confirmation() is None
+    assert team.log_in("a", "stale password", source) == "refused"
+    assert confirmation() == CLUSTER[-6:]
+
+
 def test_a_new_version_and_another_source_are_not_blocked(team):
     assert team.log_in("a", "stale", SECRET, "v1") == "refused"
     assert team.log_in("b", "stale", SECRET, "v1") == "blocked"
