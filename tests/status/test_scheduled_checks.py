@@ -109,6 +109,7 @@ def test_the_policy_gets_one_permission_for_the_namespace(world):
         f"rules --sns-topic arn:aws:sns:ap-south-2:{ACCOUNT}:pager",
         f"rules --cluster {CLUSTER}",
         "cronjob \udcff",
+        "cronjob --storage-class Fast_SSD",
     ],
 )
 def test_what_could_not_work_is_refused(world, line):
@@ -122,6 +123,24 @@ def job_of(*words, **environ):
     assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
     assert re.fullmatch("[a-z0-9-]{0,51}[a-z0-9]", claim["metadata"]["name"])
     return job["metadata"]["name"], pod["containers"][0]["args"]
+
+
+def test_the_claim_names_its_storage_class_or_says_that_it_needs_a_default():
+    assert "--storage-class" in hsmctl(World(), "metrics", "cronjob").out
+    _, claim, _ = yaml.safe_load_all(hsmctl(World(), "metrics", "cronjob", "--storage-class", "123").out)
+    assert claim["spec"]["storageClassName"] == "123"
+
+
+@pytest.mark.parametrize(("clusters", "needs_s3"), [(10, False), (20, True)])
+def test_a_large_template_is_deployed_through_s3(clusters, needs_s3):
+    world = World()
+    cluster = world.plane.held.pop(CLUSTER)
+    for number in range(clusters):
+        cluster_id = f"cluster-{number:011}"
+        world.plane.held[cluster_id] = replace(cluster, cluster_id=cluster_id)
+    ran = hsmctl(world, "metrics", "rules", "--sns-topic", TOPIC)
+    assert (len(ran.out.encode()) > 51_200) == needs_s3
+    assert ("--s3-bucket BUCKET" in ran.err) == needs_s3
 
 
 def test_jobs_have_different_names_and_keep_any_cluster_name():

@@ -18,6 +18,7 @@ from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, write_output
 from hsmctl.base.settings.loader import chosen, load
+from hsmctl.base.text_format import shell_word
 from hsmctl.cli.parameters import Completed, OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
@@ -25,7 +26,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.commands.systemd_units import context_words
 from hsmctl.status.rules.alerts import OWN_RUNBOOK, rules_file
-from hsmctl.status.rules.cloudwatch import MOST_CLUSTERS, alarm_template
+from hsmctl.status.rules.cloudwatch import LARGEST_DIRECT_TEMPLATE, MOST_CLUSTERS, alarm_template
 from hsmctl.status.rules.dashboard import dashboard
 
 _RULES = rb"groups:\s+- name: hsmctl\s"
@@ -72,6 +73,7 @@ kind: PersistentVolumeClaim
 metadata:
   name: {name}
 spec:
+  {storage_class}
   accessModes: [ReadWriteOnce]
   resources:
     requests:
@@ -120,6 +122,7 @@ spec:
             - {{name: config, emptyDir: {{medium: Memory}}}}
             - {{name: state, persistentVolumeClaim: {{claimName: {name}}}}}
 """
+_DEFAULT_CLASS = "# Without a default storage class, as on EKS, this claim stays Pending: use --storage-class."
 _JOB_SCRIPT = 'install -m 600 /run/hsmctl/* /etc/hsmctl && exec /opt/hsmctl/bin/hsmctl "$@"'
 _JOB_NAME = "hsmctl-sync-check"
 _LONGEST_NAME = 52
@@ -175,12 +178,22 @@ def print_rules(
     if sns_topic is not None:
         cluster_ids = _alarmed_clusters(session, sns_topic, clusters)
         template = alarm_template(cluster_ids, sns_topic, sync_max_age, runbook or "hsmctl help runbook")
-        return show_file(session, indented(template) + "\n", out)
+        text = indented(template) + "\n"
+        return show_file(session, text, out, warnings=_template_warnings(text, out))
     if clusters:
         raise UsageError(
             "cannot choose clusters", "the rules for Prometheus cover every cluster", "add --sns-topic ARN"
         )
     return show_file(session, rules_file(runbook or OWN_RUNBOOK, sync_max_age), out)
+
+
+def _template_warnings(text: str, out: Path | None) -> tuple[str, ...]:
+    size = len(text.encode())
+    if size <= LARGEST_DIRECT_TEMPLATE:
+        return ()
+    file = "FILE" if out in (None, STANDARD_OUTPUT) else shell_word(str(out))
+    deploy = AwsCommand(f"cloudformation deploy --stack-name hsmctl-alarms --template-file {file} --s3-bucket BUCKET")
+    return (f"the template has {size:,} bytes, and above {LARGEST_DIRECT_TEMPLATE:,} it must go through S3: " + deploy,)
 
 
 def _alarmed_clusters(session: Session, topic_arn: str, names: Sequence[str]) -> list[str]:
@@ -216,18 +229,32 @@ def print_container(session: Session, out: Path | None) -> int:
     return show_file(session, _CONTAINER, out)
 
 
-@verb("cronjob", "hsmctl -c prod metrics cronjob --image registry.example.com/hsmctl --out sync-check.yml", rare=True)
+@verb(
+    "cronjob",
+    "hsmctl -c prod metrics cronjob --image registry.example.com/hsmctl --storage-class gp3 --out sync-check.yml",
+    rare=True,
+)
 @click.argument("cluster", type=Completed("cluster"), required=False)
 @click.option("--image", metavar="NAME", default="hsmctl", show_default=True, help="Image of `metrics container`.")
 @click.option("--schedule", metavar="CRON", default="*/5 * * * *", show_default=True, help="When to run the check.")
+@click.option(
+    "--storage-class", metavar="NAME", help="Storage class of the volume; EKS needs it. Default: Kubernetes's default."
+)
 @OUT
-def print_cronjob(session: Session, cluster: str | None, image: str, schedule: str, out: Path | None) -> int:
+def print_cronjob(
+    session: Session, cluster: str | None, image: str, schedule: str, storage_class: str | None, out: Path | None
+) -> int:
     """Print a Kubernetes CronJob that runs `sync check`; a job fails if keys differ or were not listed.
 
     It uses the context, profile and region given here. Its volume keeps earlier checks, by which new keys are known.
     """
     if not re.fullmatch(r"@[a-z]+|([\w*/,?-]+ +){4}[\w*/,?-]+", schedule, re.ASCII):
         raise UsageError("--schedule", "it is not five fields of cron", "--schedule '*/5 * * * *'")
+    class_line = _DEFAULT_CLASS
+    if storage_class is not None:
+        if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", storage_class):
+            raise UsageError("--storage-class", "it is not the name of a storage class", "kubectl get storageclass")
+        class_line = f"storageClassName: {_yaml(storage_class)}"
     selection = _job_selection(session)
     arguments = [*selection, "sync", "check", "--require-keys"]
     if cluster:
@@ -238,6 +265,7 @@ def print_cronjob(session: Session, cluster: str | None, image: str, schedule: s
     text = _CRONJOB.format(
         name=name,
         upgrade=_UPGRADE.format(name=older_name) if older_name != name else "",
+        storage_class=class_line,
         schedule=_yaml(schedule),
         image=_yaml(image),
         script=_yaml(_JOB_SCRIPT),
@@ -281,16 +309,18 @@ def _yaml(value: str | list[str]) -> str:
     return re.sub(r"[^ -~]", lambda character: f"\\U{ord(character[0]):08x}", text)
 
 
-def show_file(session: Session, text: str, out: Path | None, code: int = ExitCode.OK) -> int:
+def show_file(
+    session: Session, text: str, out: Path | None, code: int = ExitCode.OK, warnings: tuple[str, ...] = ()
+) -> int:
     """Print a text, or write it in one step to a file that everybody can read."""
     if out is None:
-        return session.show_local(FILE, MonitoringFile(text, None), code=code)
+        return session.show_local(FILE, MonitoringFile(text, None), code=code, warnings=warnings)
     # A link is followed, so that its target is replaced; /dev/stdout and its like must stay as they are.
     path = out
     if out != STANDARD_OUTPUT and out.parent not in (Path("/dev"), Path("/dev/fd")):
         path = out.resolve()
     write_output(path, _FILE, text.encode())
-    return session.show_local(FILE, MonitoringFile(text, str(out)), code=code)
+    return session.show_local(FILE, MonitoringFile(text, str(out)), code=code, warnings=warnings)
 
 
 def _is_url_without_anchor(text: str) -> bool:

@@ -16,6 +16,8 @@ from hsmctl.status.rules.status import ClusterStatus
 PERIOD_SECONDS = 300
 MOST_CLUSTERS = 500 // 3
 """A CloudFormation template holds 500 resources."""
+LARGEST_DIRECT_TEMPLATE = 51_200
+"""In bytes; CloudFormation takes a larger template only from S3."""
 _LEVEL = "Level"
 _DIFFERING = "DifferingKeys"
 _AGE = "KeyCheckAge"
