@@ -185,7 +185,8 @@ class Assumptions:
         log = self._connection.use(AwsAuditLog)
         cluster_id = self._cluster.cluster_id
         now = self._clock.now()
-        streams = log.streams(cluster_id, now - timedelta(days=1))
+        # The stream that is named after the cluster is that of its certificates.
+        streams = [name for name in log.streams(cluster_id, now - timedelta(days=1)) if name != cluster_id]
         if foreign := [name for name in streams if not name.startswith("hsm-")]:
             return _holds(f"{len(foreign)} of {len(streams)} log streams are not named after an HSM", holds=False)
         periods = ((hsm, now - timedelta(hours=hours)) for hours in (1, 24) for hsm in streams if hsm in self._hsms)

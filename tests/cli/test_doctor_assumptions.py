@@ -51,6 +51,13 @@ def test_every_assumption_that_the_manual_gives_to_doctor_is_tested(world: World
     assert results(doctor(world, tmp_path, "--no-assumptions")) == {}
 
 
+@pytest.mark.parametrize(("stream", "is_foreign"), [(CLUSTER, False), ("other", True)])
+def test_the_stream_of_certificates_is_expected(world: World, tmp_path: Path, stream: str, is_foreign: bool) -> None:
+    world.audit.logs[stream] = []
+    _, says = results(doctor(world, tmp_path, "--assumptions"))["audit-log"]
+    assert ("not named after an HSM" in says) == is_foreign
+
+
 def test_a_metric_that_no_hsm_reports_fails(world: World, tmp_path: Path) -> None:
     del world.estate.others["HsmUsersAvailable"]
     ran = doctor(world, tmp_path)

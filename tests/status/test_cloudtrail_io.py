@@ -13,8 +13,10 @@ from support.world import with_clients
 
 from hsmctl.base.errors import Conflict
 from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.rules.audit_log import entry
 from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
+from hsmctl.status.rules.timeline import of_stream
 
 HOUR = timedelta(hours=1)
 
@@ -79,3 +81,35 @@ def test_an_event_of_the_service_has_no_caller() -> None:
     (event,) = AwsCloudTrail(with_clients(lambda *_: client)).of_service(raw["EventTime"], raw["EventTime"]).events
     assert (event.by_service, event.who) == (True, "cloudhsm.amazonaws.com")
     assert event.mentions == {"backup-q2w3e4r5t6y"}
+
+
+def test_certificates_have_a_stream_of_their_own_and_an_import_is_no_export(aws: EmulatedAws) -> None:
+    cluster_id = "cluster-stored0000"
+    place = HsmPlace(hsm_id="hsm-bbbbbbbbbbb", cluster_id=cluster_id, zone=ZONES[0], address="127.16.1.9")
+    for handle, response in ((7, "OK"), (None, "MaxObjectsReached")):
+        fields = {"object_handle": handle, "op_code": "CreateObject", "response": response, "attributes": None}
+        aws.audit.handle(place, {"event": "certificate", "fields": fields})
+    aws.audit.handle(place, {"event": "created", "names": ["a.object"], "is_certificate": True})
+    aws.audit.handle(place, {"event": "key", "what": "unwrap", "names": ["b.object"]})
+    log = AwsAuditLog(with_clients(lambda *_: aws.client("logs")))
+    now = aws.now.moment
+    assert set(log.streams(cluster_id, now - HOUR)) == {cluster_id, place.hsm_id}
+
+    def events(stream):
+        logged = log.entries(cluster_id, stream, now - HOUR, now + HOUR)
+        assert logged.unreadable == 0
+        return list(of_stream(stream, logged.entries, now))
+
+    assert [(event.says, event.failed, event.is_about_key) for event in events(cluster_id)] == [
+        ("certificate created (handle 7)", "", False),
+        ("certificate created", "MaxObjectsReached", False),
+    ]
+    wrapping, _ = events(place.hsm_id)
+    assert (wrapping.what, wrapping.weight) == ("CN_NIST_AES_WRAP", "change")
+    assert "export" not in wrapping.says + wrapping.title
+
+
+@pytest.mark.parametrize("text", ["{", "{}", '{"op_code": "CreateObject", "response": "OK", "timestamp": 1e99}'])
+def test_other_json_is_no_entry(text: str) -> None:
+    with pytest.raises(ValueError, match="no audit log entry"):
+        entry(text)

@@ -34,7 +34,7 @@ class AwsAuditLog(Service):
     """Reads the audit logs of a cluster's HSMs from CloudWatch Logs."""
 
     def streams(self, cluster_id: str, since: datetime) -> tuple[str, ...]:
-        """The HSMs with log entries since then.
+        """The HSMs with log entries since then, and the cluster if its certificate storage has some.
 
         Raises:
             Conflict: there is no log group.
@@ -64,7 +64,7 @@ class AwsAuditLog(Service):
                 ) from error
 
     def entries(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditLogEntries:
-        """The entries of one HSM.
+        """The entries of one stream.
 
         Raises:
             Denied: IAM does not allow logs:FilterLogEvents.

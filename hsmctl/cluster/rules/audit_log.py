@@ -1,7 +1,8 @@
 """Reads the audit log of an HSM and finds missing entries (user guide, interpreting audit logs).
 
 Each HSM has its own log stream. Its entries are numbered from 0 without gaps: a missing number means that an entry
-was lost or is late. The log holds management commands only, never the use of a key.
+was lost or is late. The log holds management commands only, never the use of a key. Certificate storage has one more
+stream, which is named after the cluster; its events are JSON, and have no numbers.
 
 `cloudhsm-cli` reports that HSMs disagree, but not which one is wrong. The audit logs show what reached each HSM. An
 entry can also be lost or late, so the result is only inferred, and an HSM with gaps in its log is left out.
@@ -9,6 +10,7 @@ entry can also be lost or late, so the result is only inferred, and an HSM with 
 
 from __future__ import annotations
 
+import json
 import re
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
@@ -18,6 +20,8 @@ from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 SUCCESS = 0
+NO_CODE = -1
+"""The code of a response that has no number."""
 _USECS = re.compile(r"usecs:\s*(\d{1,17})(?!\d)")
 
 OPCODES: Mapping[str, str] = {
@@ -45,7 +49,7 @@ OPCODES: Mapping[str, str] = {
     "CN_TOMBSTONE_OBJECT": "token key deleted",
     "CN_SHARE_OBJECT": "key shared or unshared",
     "CN_WRAP_KEY": "key wrapped (exported)",
-    "CN_NIST_AES_WRAP": "key wrapped (exported)",
+    "CN_NIST_AES_WRAP": "wrapping key used",
     "CN_UNWRAP_KEY": "key unwrapped (imported)",
     "CN_DERIVE_KEY": "key derived",
     "CN_EXTRACT_MASKED_OBJECT_USER": "key copied to another HSM",
@@ -62,6 +66,9 @@ OPCODES: Mapping[str, str] = {
     "CN_GEN_PSWD_ENC_KEY": "password encryption key generated",
     "CN_INIT_DONE": "HSM initialization finished",
     "CN_ZEROIZE": "ZEROIZED: all keys and users deleted",
+    "CreateObject": "certificate created",
+    "DestroyObject": "certificate deleted",
+    "SetAttributeValues": "certificate attribute changed",
 }
 """Descriptions of opcodes (user guide, audit log reference); other opcodes are shown by name."""
 
@@ -76,7 +83,7 @@ SESSIONS = frozenset(
 ALARMING = frozenset(
     {
         *("CN_ZEROIZE", "CN_CREATE_CO", "CN_DELETE_USER", "CN_CHANGE_PSWD", "CN_SET_M_VALUE"),
-        *("CN_WRAP_KEY", "CN_NIST_AES_WRAP", "CN_SHARE_OBJECT", "CN_TOMBSTONE_OBJECT"),
+        *("CN_WRAP_KEY", "CN_SHARE_OBJECT", "CN_TOMBSTONE_OBJECT"),
     }
 )
 """Opcodes of changes that an operator should be able to explain."""
@@ -97,6 +104,8 @@ class AuditEntry:
     user_type: str = ""
     handles: tuple[int, ...] = ()
     """Handles of the keys concerned. cloudhsm-cli shows them as key references, in hexadecimal."""
+    certificate: int | None = None
+    """The handle of the certificate, in the stream of certificate storage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,12 +126,14 @@ def entry(text: str) -> AuditEntry:
     Raises:
         ValueError: the text is not an audit log entry.
     """
+    if text.lstrip().startswith("{"):
+        return _certificate_entry(text)
     fields = {name.strip(): value.strip() for name, _, value in (line.partition(":") for line in text.splitlines())}
     usecs = _USECS.search(fields.get("Time", ""))
     if usecs is None or "Sequence No" not in fields or "Opcode" not in fields:
         raise ValueError("no audit log entry")
     code, _, response = fields.get("Response", "").partition(":")
-    return_code = -1
+    return_code = NO_CODE
     if code.isdecimal():
         return_code = int(code)
     handles = (fields.get(f"{half} Key Handle", "0") for half in ("Priv/Secret", "Public"))
@@ -136,6 +147,24 @@ def entry(text: str) -> AuditEntry:
         user_type=fields.get("User Type", "").partition(" ")[0],
         handles=tuple(int(handle) for handle in handles if handle.isdecimal() and int(handle)),
     )
+
+
+def _certificate_entry(text: str) -> AuditEntry:
+    """Parse an event of certificate storage (user guide, certificate storage audit logs)."""
+    try:
+        fields = json.loads(text)
+        handle = fields.get("object_handle")
+        response = str(fields["response"])
+        return AuditEntry(
+            at=datetime.fromtimestamp(fields["timestamp"] / 1000, UTC),
+            sequence=0,
+            opcode=str(fields["op_code"]),
+            code=SUCCESS if response == "OK" else NO_CODE,
+            response=response,
+            certificate=handle if isinstance(handle, int) else None,
+        )
+    except (KeyError, OSError, OverflowError, RecursionError, TypeError, ValueError) as error:
+        raise ValueError("no audit log entry") from error
 
 
 def gaps(entries: Sequence[AuditEntry]) -> Iterator[MissingEntries]:

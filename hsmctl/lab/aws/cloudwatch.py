@@ -93,7 +93,7 @@ def _in_moto(moment: float) -> datetime:
 class AuditMirror:
     """Writes the audit logs to moto before each CloudWatch Logs request.
 
-    The log group is `/aws/cloudhsm/CLUSTER`, with one stream for each HSM.
+    The log group is `/aws/cloudhsm/CLUSTER`, with one stream for each HSM, and one for its certificates.
     """
 
     def __init__(self, vpc: LabVpc, trail: AuditTrail) -> None:

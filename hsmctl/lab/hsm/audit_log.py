@@ -1,6 +1,7 @@
 """The audit logs of the HSMs as CloudHSM delivers them: one stream for each HSM, numbered without gaps.
 
 Entries follow the user guide (interpreting audit logs). As in CloudHSM, operations that use a key are not logged.
+Certificate storage has a stream of its own, which is named after the cluster and holds JSON.
 """
 
 from __future__ import annotations
@@ -56,6 +57,7 @@ _OPCODES: Mapping[str, str] = {
     "approve token": "CN_APPROVE_TOKEN",
     "modify": "CN_MODIFY_OBJECT",
     "share": "CN_SHARE_OBJECT (0x12)",
+    "wrapping key": "CN_NIST_AES_WRAP (0x1e)",
     "wrap": "CN_WRAP_KEY (0x1a)",
     "unwrap": "CN_UNWRAP_KEY (0x1b)",
     "generate key": "CN_GENERATE_KEY (0x17)",
@@ -85,7 +87,7 @@ class AuditTrail:
         self._next: dict[tuple[Path, str], int] = {}
 
     def streams(self) -> Iterator[tuple[str, str]]:
-        """The cluster id and HSM id of every log."""
+        """The cluster id and the stream's name of every log."""
         for path in sorted(self._folder.glob("*/*.jsonl")):
             yield path.parent.name, path.stem
 
@@ -128,7 +130,16 @@ class AuditTrail:
                 admin = event["what"] == "create user" and event["role"] == UserRole.ADMIN
                 head = _OPCODES["create admin" if admin else event["what"]]
                 self._append(place, head, _user(event["user"], _TYPES[event["role"]]))
+            case "certificate":
+                now = self._clock()
+                text = json.dumps({**event["fields"], "timestamp": int(now * 1000)})
+                with self._lock:
+                    _write(self._path(place.cluster_id, place.cluster_id), now, text)
+            case "created" | "destroyed" if event.get("is_certificate"):
+                pass
             case "key":
+                if event["what"] in ("wrap", "unwrap"):  # UNCONFIRMED for SDK 5
+                    self._append(place, _OPCODES["wrapping key"], _keys(event["names"][-1:]))
                 self._append(place, _OPCODES[event["what"]], _keys(event["names"]))
             case "activated":
                 self.activated(place, ())
@@ -150,11 +161,7 @@ class AuditTrail:
         with self._lock:
             number = self._number(path, boot)
             text = _entry(now, boot, number, opcode, response, details or f"Log type : {_NO_LOG}")
-            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            line = json.dumps({"milliseconds": int(now * 1000), "text": text}) + "\n"
-            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
-            with os.fdopen(descriptor, "a") as stream:
-                stream.write(line)
+            _write(path, now, text)
             self._next[path, boot] = number + 1
 
     def _number(self, path: Path, boot: str) -> int:
@@ -165,6 +172,15 @@ class AuditTrail:
 
     def _path(self, cluster_id: str, hsm_id: str) -> Path:
         return self._folder / cluster_id / f"{hsm_id}.jsonl"
+
+
+def _write(path: Path, now: float, text: str) -> None:
+    """Append an event to the file of a stream."""
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    line = json.dumps({"milliseconds": int(now * 1000), "text": text}) + "\n"
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    with os.fdopen(descriptor, "a") as stream:
+        stream.write(line)
 
 
 def _entry(now: float, boot: str, number: int, opcode: str, response: str, details: str) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ctypes
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property, lru_cache, partial
@@ -91,12 +91,20 @@ class Library:
     """The emulated library of one HSM's process."""
 
     def __init__(
-        self, folder: NodeFolder, record: NodeRecord, keyring: Keyring, others: Callable[[int], Iterable[int]]
+        self,
+        folder: NodeFolder,
+        record: NodeRecord,
+        keyring: Keyring,
+        others: Callable[[int], Iterable[int]],
+        send_event: Callable[[Mapping[str, object]], None],
     ) -> None:
         """`others` gives, for a slot, a logged-in session of every other user who has objects."""
         self._folder = folder
         self._record = record
         self._others = others
+        self._send_event = send_event
+        self.changed_certificate = False
+        """Set when certificate storage changes something; no HSM logs that."""
         self._fips = record.place.mode == "FIPS"
         self._cluster = _Cluster(folder, record)
         self._pairs = PairValues(keyring)
@@ -209,16 +217,21 @@ class Library:
         template = template_at(address, count)
         if Form.of(template).object_class == CERTIFICATE:
             self._check_certificate(session, template)
+            self._softhsm.call("C_CreateObject", session, template, made)
+            self._log_certificate("CreateObject", words(made)[0])
         else:
             template = self._template(Call.CREATE, Form.of(template), template)
-        self._softhsm.call("C_CreateObject", session, template, made)
+            self._softhsm.call("C_CreateObject", session, template, made)
 
     def _destroy(self, session: int, handle: int) -> None:
         if handle in self._foreign.get(self._slots.get(session, 0), ()):
             raise Failed(Ckr.ACTION_PROHIBITED)  # UNCONFIRMED: the return value
-        if self._form(session, handle).object_class == CERTIFICATE:
+        is_certificate = self._form(session, handle).object_class == CERTIFICATE
+        if is_certificate:
             self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
         self._softhsm.call("C_DestroyObject", session, handle)
+        if is_certificate:
+            self._log_certificate("DestroyObject", handle)
         self._forms.pop(handle, None)
         self._generated_in.pop(handle, None)
 
@@ -256,6 +269,8 @@ class Library:
             raise Failed(Ckr.FUNCTION_NOT_SUPPORTED)
         self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
         self._softhsm.call("C_SetAttributeValue", session, handle, address, count)
+        attributes = ["Label"] if Cka.LABEL in template_at(address, count) else None  # the guide names no other
+        self._log_certificate("SetAttributeValues", handle, attributes=attributes)
 
     def _begin_search(self, session: int, address: int, count: int) -> None:
         template = template_at(address, count)
@@ -421,8 +436,17 @@ class Library:
         templates.check_certificate(template)
         sessions = (session, *self._others(self._slots[session]))
         if sum(len(self._softhsm.find(each, {Cka.CLASS: packed(CERTIFICATE)})) for each in sessions) >= _CERTIFICATES:
+            self._log_certificate("CreateObject", None, "MaxObjectsReached")
             raise Failed(Ckr.FUNCTION_FAILED)
         self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
+
+    def _log_certificate(
+        self, operation: str, handle: int | None, response: str = "OK", attributes: list[str] | None = None
+    ) -> None:
+        """Report an operation with the fields of its log event (user guide, certificate storage audit logs)."""
+        self.changed_certificate = True
+        fields = {"object_handle": handle, "op_code": operation, "response": response, "attributes": attributes}
+        self._send_event({"event": "certificate", "fields": fields})
 
     def _keep_rate(self, rate: int, refusal: Ckr) -> None:
         """Count an operation on certificates. Above the rate it takes longer, or fails if retries are off."""

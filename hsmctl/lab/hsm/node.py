@@ -55,7 +55,7 @@ class Node:
         self.module = Module(str(module_path()))
         self.keyring = Keyring(folder.tokens, lambda: self.record)
         """Its keys, read from their files; use it only with the lock held."""
-        self.library = Library(folder, self.record, self.keyring, self._sessions_of_others)
+        self.library = Library(folder, self.record, self.keyring, self._sessions_of_others, send_event)
         self.key_limits = KeyLimits(folder.tokens, limits(self.record.place.hsm_type))
         self.delay = 0.0
         """Seconds by which every answer is delayed."""
@@ -163,6 +163,7 @@ class Node:
     def begin(self, user: str, *, destroys: bool = False) -> TrackedCall:
         """Record that a call follows which may create or delete objects of a user; the lock must be held."""
         before = frozenset(object_files(self.folder.tokens / user))
+        self.library.changed_certificate = False
         return TrackedCall(self._outbox.begin(user, destroys=destroys), before)
 
     def finish(self, call: TrackedCall) -> int:
@@ -173,7 +174,7 @@ class Node:
         entry = self._outbox.finish(call.entry, tuple(sorted(changed)))
         if not entry.names:
             return 0
-        self.send_event(_change_event(entry))
+        self.send_event({**_change_event(entry), "is_certificate": self.library.changed_certificate})
         return entry.number
 
     def replicated(self, number: int, *, settled: bool) -> None:

@@ -49,7 +49,8 @@ def audit_kept(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observatio
 
 
 def audit_events(logs: Mapping[str, Sequence[AuditEntry]], facts: ClusterFacts) -> Iterator[Observation]:
-    """LG-09."""
+    """LG-09. The stream of the certificates is no HSM's."""
+    logs = {name: entries for name, entries in logs.items() if name != facts.cluster.cluster_id}
     if not any(logs.values()):
         return iter((not_applicable("no HSM has logged anything in the last 24 hours"),))
     found = (broken(f"{hsm}: {says}", hsm) for hsm, entries in logs.items() for says in _suspicious(entries, facts.at))

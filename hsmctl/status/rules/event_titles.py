@@ -51,7 +51,7 @@ _COMMANDS: Mapping[str, tuple[str, str]] = {
     "CN_TOMBSTONE_OBJECT": ("key {} deleted", "delete key {}"),
     "CN_SHARE_OBJECT": ("key {} shared or unshared", "share or unshare key {}"),
     "CN_WRAP_KEY": ("key {} wrapped (exported)", "wrap key {}"),
-    "CN_NIST_AES_WRAP": ("key {} wrapped (exported)", "wrap key {}"),
+    "CN_NIST_AES_WRAP": ("wrapping key {} used", "use wrapping key {}"),
     "CN_UNWRAP_KEY": ("key {} unwrapped (imported)", "unwrap key {}"),
     "CN_DERIVE_KEY": ("key {} derived", "derive key {}"),
     "CN_EXTRACT_MASKED_OBJECT_USER": ("key {} copied to another HSM", "copy key {} to another HSM"),

@@ -18,7 +18,16 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.change.rules.plan import Effect
-from hsmctl.cluster.rules.audit_log import ALARMING, OPCODES, SESSIONS, SUCCESS, AuditEntry, MissingEntries, gaps
+from hsmctl.cluster.rules.audit_log import (
+    ALARMING,
+    NO_CODE,
+    OPCODES,
+    SESSIONS,
+    SUCCESS,
+    AuditEntry,
+    MissingEntries,
+    gaps,
+)
 from hsmctl.status.rules.event_titles import call_title, entry_subject, entry_title
 
 CLOUDTRAIL_DELAY = timedelta(minutes=15)
@@ -283,7 +292,9 @@ def _clusters_in(event: CloudTrailEvent) -> set[str]:
 
 def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
     failed = ""
-    if entry.code != SUCCESS:
+    if entry.code == NO_CODE:
+        failed = entry.response or "unknown response"
+    elif entry.code != SUCCESS:
         failed = f"{entry.code} {entry.response}".strip()
     is_session = entry.opcode in SESSIONS
     if failed or entry.opcode in ALARMING:
@@ -300,6 +311,8 @@ def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
     if entry.handles:
         keys = ", ".join(f"key {handle:#x}" for handle in entry.handles)
         says += f" ({keys})"
+    if entry.certificate is not None:
+        says += f" (handle {entry.certificate})"
     return TimelineEvent(
         at=entry.at,
         source=EventSource.AUDIT,

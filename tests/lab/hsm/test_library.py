@@ -149,6 +149,11 @@ def test_certificate_storage_can_be_off_and_has_a_rate(hsm, token):
         began = time.monotonic()
         token.objects.destroy(token.objects.create(CERTIFICATE))
         assert time.monotonic() - began > 1, "the second write is refused, and repeated after a second"
+    events = [event for event in hsm.events.queue if event["event"] == "certificate" or event.get("is_certificate")]
+    assert [event.get("fields", {}).get("op_code", event["event"]) for event in events][-4:] == [
+        *("CreateObject", "created"),
+        *("DestroyObject", "destroyed"),
+    ]
 
 
 @pytest.mark.parametrize("hsms", [1, 2])
