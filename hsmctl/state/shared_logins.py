@@ -135,9 +135,10 @@ class SharedLogins:
         if password.source is None:
             return False
         attempt = _Attempt(cluster_id, login.user.lower(), _shared_name(password.source), password.version)
+        result = None
         with self._bucket.optional("passwords that were refused on other machines are unknown"):
-            return _current_result(self._get(attempt), attempt) is _Result.REFUSED
-        return False
+            result = _current_result(self._get(attempt), attempt)
+        return result is _Result.REFUSED
 
     def refused(self) -> Sequence[RefusedLogin]:
         """The blocked sources; raises BucketFailed."""
