@@ -6,19 +6,21 @@ A password that cannot be read, a locked user or a failed listing costs only tha
 from __future__ import annotations
 
 import logging
+import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, TimedOut
-from hsmctl.base.fanout import late, within
-from hsmctl.base.progress import PROGRESS
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each, late, within
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set, password_key
 from hsmctl.cluster.rules.count_gaps import latest, recent
 from hsmctl.connection import Service, is_stored
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
@@ -31,11 +33,22 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.cli_session import CliSession
 
-T = TypeVar("T")
-
 _logger = logging.getLogger(__name__)
 _COUNT_SECONDS = 5.0
 """How long a finished listing waits for AWS's count."""
+_AT_ONCE = 4
+"""Users that list at the same time; sshd allows ten sessions on a connection (MaxSessions)."""
+_NO_LIMIT_SECONDS = 86_400.0
+
+
+@dataclass(frozen=True, slots=True)
+class _UserKeys:
+    """What one crypto user has listed."""
+
+    keys: Sequence[ReportedKey]
+    missed_keys: int
+    later_error: HsmctlError | None = None
+    """What failed in the session after the listing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,22 +147,33 @@ class KeyListings(Service):
     ) -> KeyListing:
         """List the keys on an open console, without AWS's count. `after_listing` reads more in each user's session.
 
-        At the `deadline`, a monotonic time, the keys of the users that have finished are returned.
+        Several users list at the same time. At the `deadline`, a monotonic time, the keys of those that have finished
+        are returned, and no further user logs in.
         """
+        logins_by_user = {login.user.lower(): login for login in logins.logins}
+        sessions = threading.Semaphore(_AT_ONCE)
+        has_ended = threading.Event()
+
+        def list_keys(user: str) -> _UserKeys:
+            with sessions:
+                if has_ended.is_set():
+                    raise late(user).error
+                return self._keys_of(console, logins_by_user[user], after_listing)
+
+        until = deadline or self.clock.monotonic() + _NO_LIMIT_SECONDS
+        try:
+            outcomes = dict(each(tuple(logins_by_user), list_keys, clock=self.clock, deadline=until))
+        finally:
+            has_ended.set()
         listing = logins.left_out
-        is_late = False
-        for login in logins.logins:
-            user = login.user.lower()
-            if is_late:
-                listing = listing.with_error(user, late(f"user {user}").error)
+        for user in logins_by_user:
+            outcome = outcomes[user]
+            if isinstance(outcome, Failed):
+                listing = listing.with_error(user, outcome.error)
                 continue
-            PROGRESS.debug("listing the keys of %s", user)
-            add_keys = partial(self._with_keys_of, listing, console, login, after_listing)
-            try:
-                listing = self._in_time(add_keys, f"user {user}", deadline)
-            except HsmctlError as error:
-                listing = listing.with_error(user, error)
-            is_late = isinstance(listing.errors.get(user), TimedOut)
+            listing = listing.with_keys(user, outcome.value.keys, outcome.value.missed_keys)
+            if outcome.value.later_error:
+                listing = listing.with_error(user, outcome.value.later_error)
         return listing
 
     def counted_keys(
@@ -160,7 +184,8 @@ class KeyListings(Service):
         read = partial((metrics or RecentMetrics(self.connection, [cluster])).samples, KEY_METRIC, hsm_ids)
         until = self.clock.monotonic() + _COUNT_SECONDS
         with suppress(HsmctlError):
-            counts = latest(recent(self._in_time(read, "CloudWatch", min(until, deadline or until)), self.clock.now()))
+            samples = within(read, "CloudWatch", clock=self.clock, deadline=min(until, deadline or until))
+            counts = latest(recent(samples, self.clock.now()))
             if counts and len(counts) == len(hsm_ids):
                 return max(counts.values())
         return None
@@ -175,28 +200,22 @@ class KeyListings(Service):
             return UnlistedUser(user=name, reason=UnlistedReason.KMS, why="KMS manages its password")
         if is_stored(self.connection.checking_source(cluster_id, name)) or (is_named and may_prompt):
             return None
-        fix = f"say where the password of {name} is stored: " + config_set({f"passwords.{name}": PASSWORD_SOURCE})
+        setting = password_key(self.connection.context_of(cluster_id).user, name)
+        fix = f"say where the password of {name} is stored: " + config_set({setting: PASSWORD_SOURCE})
         return UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why="its password is not stored", fix=fix)
 
-    def _with_keys_of(
-        self,
-        listing: KeyListing,
-        console: CliConsole,
-        login: Login,
-        after_listing: Callable[[CliSession], None] | None,
-    ) -> KeyListing:
-        user = login.user.lower()
+    def _keys_of(
+        self, console: CliConsole, login: Login, after_listing: Callable[[CliSession], None] | None
+    ) -> _UserKeys:
+        user_keys = None
         try:
             with console.login(login, Role.CRYPTO_USER) as session:
                 keys, total = listed_again(session, *session.keys(), self.connection)
-                listing = listing.with_keys(user, keys, max(0, (total or 0) - len(keys)))
+                user_keys = _UserKeys(keys, max(0, (total or 0) - len(keys)))
                 if after_listing:
                     after_listing(session)
         except HsmctlError as error:
-            return listing.with_error(user, error)
-        return listing
-
-    def _in_time(self, work: Callable[[], T], what: str, deadline: float | None) -> T:
-        if deadline is None:
-            return work()
-        return within(work, what, clock=self.clock, deadline=deadline)
+            if user_keys is None:
+                raise
+            return replace(user_keys, later_error=error)
+        return user_keys

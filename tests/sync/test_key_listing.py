@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 from support.host.memory_clients import ADMIN_PASSWORD, MemorySession
 from support.sync.applications import context_with_passwords, hold_keys, owned_key, stored_password
-from support.world import HSMS, World
+from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import Interrupted, Unreachable
 from hsmctl.base.secret import Secret
@@ -41,7 +41,7 @@ def test_each_key_is_listed_once_with_its_owner(world, tmp_path):
     listing = listed(world, context_with_passwords(tmp_path, "admin", "billing", "payments"))
     assert {key.label: key.owner for key in listing.keys} == {key.label: key.owner for key in KEYS}
     assert len(listing.keys) == len(KEYS)
-    assert world.consoles.cluster.attempts == ["crypto_user", "billing", "payments"]
+    assert sorted(world.consoles.cluster.attempts) == ["billing", "crypto_user", "payments"]
     assert listing.scope.line == "Covers all 4 keys of 3 crypto users."
 
 
@@ -97,23 +97,38 @@ def test_a_named_user_that_the_cluster_lacks_is_an_error_but_hides_no_key(world,
     assert listing.scope.complete
 
 
-def test_at_the_deadline_finished_users_count_and_no_other_logs_in(world, tmp_path):
+def listed_until_deadline(world, context, hangs):
+    """List keys while the sessions hang whose keys `hangs` chooses; returns after they have ended too."""
     released = threading.Event()
+    connection = world.hsmctl(context)
+    listings = connection.use(KeyListings)
 
-    def hang_as_billing(session: MemorySession):
-        if world.consoles.cluster.attempts[-1] == "billing":
+    def hang(session: MemorySession):
+        if hangs(session.keys()[0]):
             released.wait(20)
 
-    connection = world.hsmctl(context_with_passwords(tmp_path, "billing", "payments"))
-    listings = connection.use(KeyListings)
-    cluster_id = world.plane.clusters()[0].cluster_id
-    with connection.console.open(cluster_id) as console:
-        logins = listings.logins(cluster_id, console.users())
-        listing = listings.through(console, logins, deadline=0.3, after_listing=hang_as_billing)
-    released.set()
-    assert listing.listed_by == ("crypto_user",)
-    assert listing.scope.failures == ("billing: timed out", "payments: timed out")
-    assert "payments" not in world.consoles.cluster.attempts
+    threads = set(threading.enumerate())
+    with connection.console.open(CLUSTER) as console:
+        logins = listings.logins(CLUSTER, console.users())
+        listing = listings.through(console, logins, deadline=0.5, after_listing=hang)
+        released.set()
+        for thread in set(threading.enumerate()) - threads:
+            thread.join(20)
+    return listing
+
+
+def test_a_user_that_hangs_costs_only_its_own_keys(world, tmp_path):
+    context = context_with_passwords(tmp_path, "billing", "payments")
+    listing = listed_until_deadline(world, context, lambda keys: KEYS[0] in keys)
+    assert listing.listed_by == ("billing", "payments")
+    assert listing.scope.failures == ("crypto_user: timed out",)
+
+
+def test_four_users_list_at_a_time_and_none_logs_in_after_the_deadline(world, tmp_path):
+    users = [f"app{number}" for number in range(7)]
+    hold_keys(world, *(owned_key(number, user, user) for number, user in enumerate(users)))
+    listed_until_deadline(world, context_with_passwords(tmp_path, *users), lambda _: True)
+    assert len(world.consoles.cluster.attempts) == 4
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ that ends in Unreachable may have happened; check before repeating it.
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
@@ -91,6 +92,7 @@ class CliConsole:
         self._gate = gate
         self._clock = clock
         self._stack = stack
+        self._reader_lock = threading.Lock()
         self.host = entry.name
 
     def version(self) -> str:
@@ -246,8 +248,9 @@ class CliConsole:
                 ) from error
 
     def _run(self, words: str) -> CliAnswer:
-        """Run a command without a login."""
-        return self._reader.ask(words)
+        """Run a command without a login. Threads that log in at the same time share this session."""
+        with self._reader_lock:
+            return self._reader.ask(words)
 
     @cached_property
     def _reader(self) -> CliDialog:

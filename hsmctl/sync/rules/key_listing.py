@@ -17,7 +17,7 @@ class KeyListing:
     keys: tuple[ReportedKey, ...] = ()
     """Each key once."""
     listed_by: tuple[str, ...] = ()
-    """The crypto users that listed keys, in the order of their logins."""
+    """The crypto users that listed keys, the context's own first."""
     lister: Mapping[str, str] = field(default_factory=dict)
     """By reference, the first of these users that listed a key."""
     unlisted: tuple[UnlistedUser, ...] = ()
@@ -59,6 +59,6 @@ class KeyListing:
         """The listing with a failure. It leaves the user out, unless the keys were listed before it."""
         unlisted = self.unlisted
         if user not in self.listed_by:
-            why = str(error).removeprefix(f"user {user}: ")
+            why = error.why if error.what in (user, f"user {user}") else str(error)
             unlisted += (UnlistedUser(user=user, reason=reason, why=why, fix=error.hint),)
         return replace(self, unlisted=unlisted, errors={**self.errors, user: error})
