@@ -12,6 +12,7 @@ from hsmctl.agent.operations_token import (
     CERTIFICATE,
     find_handle,
     find_one,
+    has_names,
     open_session,
     search_template,
     template,
@@ -42,9 +43,9 @@ def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dic
     Raises:
         Refused: The template is invalid.
     """
-    wanted = search_template(args.get("template") or {})
-    found = module.reader(session).page(module.direct.find(session.handle, wanted))
-    return {"keys": [key for key in found if key]}
+    names = args.get("template") or {}
+    found = module.reader(session).page(module.direct.find(session.handle, search_template(names)))
+    return {"keys": [key for key in found if has_names(key, names)]}
 
 
 def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:

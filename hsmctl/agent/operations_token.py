@@ -129,16 +129,27 @@ def packed(wanted: Template) -> dict[int, bytes]:
 def search_template(names: Mapping[str, Any]) -> dict[int, bytes]:
     """The template that finds token objects by class, id or label. It does not need python-pkcs11.
 
+    A library may refuse to search for an empty id or label, so the caller compares those with `has_names`.
+
     Raises:
         Refused: It has another attribute, or a value of the wrong type.
     """
     wanted = {_CKA_TOKEN: b"\1"}
     try:
-        for name, value in names.items():
+        for name, value in _searchable(names).items():
             wanted[_NAMES[name]] = struct.pack("L", value) if name == "class" else bytes.fromhex(value)
     except (KeyError, TypeError, ValueError, struct.error) as error:
         raise Refused("CKR_ARGUMENTS_BAD", f"invalid attributes: {error!r}") from error
     return wanted
+
+
+def has_names(key: Mapping[str, Any] | None, names: Mapping[str, Any]) -> bool:
+    """Whether a found object still exists, and has the empty id or label that the search left out."""
+    return key is not None and not any(key[name] for name in _NAMES if names.get(name) == "")
+
+
+def _searchable(names: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in names.items() if value != ""}
 
 
 def find_one(
@@ -164,11 +175,13 @@ def find_handle(
 
 
 def _names(reference: Mapping[str, Any]) -> Template:
-    return template({**{name: reference.get(name) for name in _NAMES}, "token": True})
+    return template({**_searchable({name: reference.get(name) for name in _NAMES}), "token": True})
 
 
 def _chosen(found: list[int], reader: ObjectReader, reference: Mapping[str, Any], *, any_equal: bool) -> int:
     material = reference.get("material")
+    if "" in (reference.get("id"), reference.get("label")):
+        found = [handle for handle in found if has_names(reader.read(handle), reference)]
     if len(found) > 1 or material:
         found = [handle for handle in found if _has_fingerprint(reader.read(handle), material)]
     if len(found) > 1:

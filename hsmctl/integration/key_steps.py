@@ -266,13 +266,11 @@ class ServiceKeyStep:
         hsm = self.hsm
         name = name_of(self._key)
         days = self._inputs.days
-        return hsm.certificates.self_signed(
-            hsm.replicas, name, self._subject, "sha256", days, ca=False, seconds=SECONDS
-        )
+        return hsm.certificates.self_signed(hsm.replicas, name, self._subject, "", days, ca=False, seconds=SECONDS)
 
     def _request(self) -> bytes:
         hsm = self.hsm
-        return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "sha256", seconds=SECONDS)
+        return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "", seconds=SECONDS)
 
     @property
     def _inputs(self) -> ServiceCertificateInputs:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Reader, Runner
@@ -230,6 +230,8 @@ class KeyChange(Service):
         replica, token, keys, chosen = self.chosen(scope, choose, seconds)
         if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in chosen):
             self._check_changeable(scope)
+        if isinstance(key_id := wanted.get("id"), bytes):
+            self._check_new_id(scope, key_id, chosen, keys)
         name = plan_names(keys)
         if len(chosen) > 1:
             settings = {key: attributes_of_half(key, wanted) for key in chosen}
@@ -246,6 +248,7 @@ class KeyChange(Service):
         warnings = (
             _lost_uses_warning(settings),
             _irreversible_warning(wanted),
+            _old_id_warning(wanted, chosen, keys),
             _unchanged_halves(unchanged_halves, "not changed"),
         )
         label_checks: tuple[Precondition, ...] = ()
@@ -342,6 +345,20 @@ class KeyChange(Service):
             if not unseen:
                 break
         return {key for key in chosen if key.identity in unseen}
+
+    def _check_new_id(self, scope: ChangeScope, key_id: bytes, chosen: Sequence[Key], keys: Sequence[Key]) -> None:
+        """Refuse an id that the cluster cannot set, or that would join the key to another one."""
+        what = f"cannot set the id of {_count_or_name(chosen)}"
+        if scope.cluster_id and self.account.cluster(scope.cluster_id).hsm_type == "hsm1.medium":
+            fix = "create a new key, and give it the id with --id"
+            raise UsageError(what, "only hsm2m.medium clusters can change an id", fix)
+        if chosen[0].identity.object_class is ObjectClass.CERTIFICATE:  # it is meant to have its key's id
+            return
+        own_halves = {*chosen, *other_halves(chosen, keys)}
+        for key in keys:
+            is_other_key = key not in own_halves and key.identity.object_class is not ObjectClass.CERTIFICATE
+            if is_other_key and key.identity.key_id == key_id:
+                raise Conflict(what, f"{key.identity.object_class} {key.identity} has this id", "choose another")
 
     def _check_changeable(self, scope: ChangeScope) -> None:
         self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsm.changing)
@@ -519,6 +536,17 @@ def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
     return ""
 
 
+def _old_id_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], keys: Sequence[Key]) -> str:
+    """A warning about what finds a key by the id that it loses."""
+    old_id = chosen[0].identity.key_id
+    if not old_id or wanted.get("id", old_id) == old_id:
+        return ""
+    warning = f"applications that find the key by the id {old_id.hex()} stop working"
+    if any(key.identity[:2] == (ObjectClass.CERTIFICATE, old_id) for key in keys if key not in chosen):
+        warning += "; its certificate keeps that id, so import it again"
+    return warning
+
+
 def _lost_uses_warning(settings: Mapping[Key, Mapping[str, bool | bytes]]) -> str:
     """A warning about what stops working; a value that a key has already takes nothing away."""
     new_values = {
@@ -533,7 +561,7 @@ def _lost_uses_warning(settings: Mapping[Key, Mapping[str, bool | bytes]]) -> st
 
 
 def _as_text(wanted: Mapping[str, bool | bytes]) -> str:
-    return ", ".join(f"{name} {value_as_text(value)}" for name, value in wanted.items())
+    return ", ".join(f"{name} {value_as_text(name, value)}" for name, value in wanted.items())
 
 
 def _count_or_name(keys: Sequence[Key]) -> str:

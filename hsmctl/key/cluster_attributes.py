@@ -105,7 +105,7 @@ class ClusterAttributes(Service):
                 request = ApprovalRequest(
                     cluster_id=replica.cluster_id,
                     service=KEY_MANAGEMENT,
-                    says=f"set {name} of {printable(key.label)} ({reference}) to {value_as_text(value)}",
+                    says=f"set {name} of {printable(key.label)} ({reference}) to {value_as_text(name, value)}",
                     asked_by=login.user,
                     path=bundle,
                     key_reference=reference,
@@ -120,11 +120,9 @@ def _cli_value(name: str, value: Value) -> str:
     Raises:
         UsageError: As in `cli_label`.
     """
-    if not isinstance(value, bytes):
-        return str(value).lower()
-    if name == "id":
-        return f"0x{value.hex()}"
-    return cli_label(value)
+    if name == "label" and isinstance(value, bytes):
+        return cli_label(value)
+    return value_as_text(name, value)
 
 
 def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
@@ -195,6 +193,6 @@ def _command(step: Step) -> str:
     key_filter = f"attr.label={shell_word(text(key.identity.label))} attr.class={key.identity.object_class}"
     command = f"cloudhsm-cli key set-attribute --filter {key_filter}"
     return "; ".join(
-        f"{command} --name {name.replace('_', '-')} --value {shell_word(value_as_text(value))}"
+        f"{command} --name {name.replace('_', '-')} --value {shell_word(value_as_text(name, value))}"
         for name, value in wanted.items()
     )

@@ -149,6 +149,17 @@ def test_no_operation_runs_if_several_objects_match(asking: Asking) -> None:
     assert asking.ok("find", template={"label": b"twin".hex()})["keys"] == [twins[1]]
 
 
+def test_an_empty_id_is_compared_although_it_is_not_searched_for(asking: Asking) -> None:
+    without_id = put(asking, "namesakes")
+    asking.ok("change", key=ref(without_id), template={"id": "01"})
+    without_id = put(asking, "namesakes")
+    names = {"label": without_id["label"], "id": ""}
+
+    assert asking.ok("find", template=names)["keys"] == [without_id]
+    asking.ok("destroy", key=ref(without_id))
+    assert asking.error("destroy", key=ref(without_id)) == "CKR_OBJECT_HANDLE_INVALID"
+
+
 def test_a_secret_is_never_read(asking: Asking) -> None:
     key = put(asking, "clear", sensitive=False, encrypt=True)
     assert asking.ok("read", key=ref(key)) == {"values": {}}

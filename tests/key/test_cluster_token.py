@@ -144,3 +144,10 @@ def test_without_the_library_keys_are_listed_and_shown_and_the_rest_names_the_pa
 def test_a_diff_reads_a_cluster_through_its_token(world, cluster, entries, token) -> None:
     ran = hsmctl(world, "sync", "diff", cluster, "dev", "-o", "name", context=replace(WITH_HOST, tokens=entries))
     assert set(ran.out.split()) == {f"on-{token}", "on-dev"}, ran.err
+
+
+def test_the_first_hsm_type_cannot_change_an_id(world) -> None:
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], hsm_type="hsm1.medium")
+    ran = hsmctl(world, "key", "set", "on-entry", "id=01", context=replace(WITH_HOST, tokens=(ENTRY,)))
+    assert ran.code == ExitCode.USAGE
+    assert "only hsm2m.medium" in ran.err

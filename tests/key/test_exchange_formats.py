@@ -104,9 +104,33 @@ def test_a_certificate_is_joined_to_a_key_without_an_id(world, kind):
     certificate = world.made(f"selfsign {kind}-key --subject CN=bare")
     Path("bare.crt").write_bytes(certificate)
     world.key(f"cert export {kind}-key", ExitCode.CONFLICT, f"hsmctl key cert import FILE --key {kind}-key")
-    world.key(f"cert import bare.crt --label {kind}-cert --key {kind}-key", says="the key has no id")
+    world.key(f"cert import bare.crt --label {kind}-cert --key {kind}-key", says=f"key set {kind}-key id=")
     assert has_private(world)[f"{kind}-cert"]
     assert world.made(f"cert export {kind}-key") == certificate
+
+    key_id = kind.encode()
+    world.key(f"set {kind}-key id={key_id.hex()} --pair")
+    world.key(f"cert import bare.crt --label {kind}-cert --key {kind}-key --allow-duplicate")
+    assert len(token.objects.find({"id": key_id})) == 3
+    assert world.made(f"cert export {kind}-key") == certificate
+
+
+def test_a_new_id_is_hex_and_no_other_key_has_it(world):
+    world.key("generate aes --label first --id 0b01")
+    world.key("generate aes --label second --id 0b02")
+    world.key("set second id=0b01", ExitCode.CONFLICT, "first has this id")
+    for value in ("", "xyz", "00" * 129):
+        world.key(f"set second id={value}", ExitCode.USAGE, "1 to 128 bytes in hex")
+    world.key("set second id=0x0b03", says="find the key by the id 0b02 stop working")
+
+
+@pytest.mark.parametrize(
+    ("key", "algorithm"), [("ec --size P-384", "ecdsa-with-SHA384"), ("rsa --size 2304", "sha256WithRSAEncryption")]
+)
+def test_the_default_hash_fits_the_curve(world, key, algorithm):
+    world.key(f"generate {key} --label {algorithm}")
+    assert algorithm.encode() in openssl("x509 -text", world.made(f"selfsign {algorithm} --subject CN=x"))
+    assert algorithm.encode() in openssl("req -text", world.made(f"csr {algorithm} --subject CN=x"))
 
 
 def test_a_certificate_takes_the_label_of_its_key(world):

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import click
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import brief
 from hsmctl.cli.parameters import Completed, Rare
@@ -32,6 +34,8 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_data import Subject
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.replica import Replica
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,9 +73,8 @@ def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
             "digest",
             cls=Rare,
             type=click.Choice(hashes),
-            default="sha256",
-            show_default=True,
-            help="Hash for the signature.",
+            callback=lambda _context, _option, name: name or "",
+            help="Hash for the signature. Default: sha256; for P-384 sha384, for P-521 sha512.",
         ),
         click.option("--host", "hosts", multiple=True, metavar="NAME", help="DNS name or IP address. Can be repeated."),
         click.option(
@@ -199,11 +202,21 @@ def import_certificate(
     if len(in_file) > 1:
         session.out.say(f"note: the file has {len(in_file)} certificates; only the one that matches the key was stored")
     if name and not key_id:
-        session.out.say(
-            "note: the key has no id; hsmctl joins the certificate to it by the public key, which programs that "
-            "need equal ids (Java's SunPKCS11) do not"
-        )
+        _advise_id(session, replicas[0], name, file)
     return show_imported(session, choice, CERTIFICATE_IMPORTED, stored, imported.says)
+
+
+def _advise_id(session: Session, replica: Replica, key: KeyName, file: str) -> None:
+    """Say how a key without an id, as cloudhsm-cli creates it, and its certificate get one."""
+    session.out.say(
+        "note: the key has no id; hsmctl joins the certificate to it by the public key, but Java's SunPKCS11 needs "
+        "equal ids. For that, give the key an id and store the certificate again:"
+    )
+    cluster = replica.cluster_id or None
+    set_id = Command("key set", key.text, f"id={secrets.token_hex(8)}", cluster=cluster, options={"--pair": True})
+    store = Command("key cert import", file, cluster=cluster, options={"--key": key.text, "--allow-duplicate": True})
+    for command in (set_id, store):
+        session.out.say("  " + command)
 
 
 @verb("export", "hsmctl key cert export tls-2027")

@@ -45,6 +45,8 @@ from hsmctl.token.token_opener import no_hsm_error
 
 _OWNER = "Crypto user who owns the keys and logs in. Default: that of the token, or else of the context."
 _FILTER = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
+_LONGEST_ID = 128
+"""Bytes; CloudHSM stores no certificate with a longer id."""
 _HOST_FOR_BOTH = (
     "one host must reach both clusters and be configured for both (configure-cli add-cluster); name it with --client"
 )
@@ -173,9 +175,9 @@ def enable_keys(
     )
 
 
-@verb("set", "hsmctl key set data-2027 extractable=false", "hsmctl key set tls derive=true --dry-run", rare=True)
+@verb("set", "hsmctl key set data-2027 extractable=false", "hsmctl key set jars id=0a01 --pair", rare=True)
 @click.argument("key", type=Completed("key"))
-@click.argument("attributes", nargs=-1, required=True, metavar="NAME=BOOL...")
+@click.argument("attributes", nargs=-1, required=True, metavar="NAME=VALUE...")
 @_pair_option
 @_bundle_option
 @changes
@@ -190,9 +192,13 @@ def set_attributes(
     *,
     pair: bool,
 ) -> int:
-    """Change attributes of one key. For a cluster this uses cloudhsm-cli on a client host."""
+    """Change attributes of one key: NAME=true, NAME=false, or id=HEX.
+
+    For a cluster this uses cloudhsm-cli on a client host.
+    """
     selection = _choose_keys(choice, (key,), "", pair=pair)
-    settings = parse_attributes(attributes)
+    id_words = [word for word in attributes if word.lower().startswith(("id=", "cka_id="))]
+    settings = parse_attributes(word for word in attributes if word not in id_words)
     if pair and any("." in name for name in settings):
         raise UsageError(
             "--pair does not take the prefixes public. and private.",
@@ -208,7 +214,9 @@ def set_attributes(
             "key set changes only the key that you name",
             "name the public key: 'pkcs11:object=LABEL;type=public'",
         )
-    wanted = {attribute.rpartition(".")[2]: value for attribute, value in settings.items()}
+    wanted: dict[str, bool | bytes] = {attribute.rpartition(".")[2]: value for attribute, value in settings.items()}
+    if id_words:
+        wanted["id"] = _new_id(id_words[-1])
     return run_change(
         session,
         options,
@@ -563,6 +571,17 @@ def _bundle_path(typed: str) -> str:
     if path:
         check_outputs((Path(path), BUNDLE))
     return path
+
+
+def _new_id(word: str) -> bytes:
+    """The value of `id=HEX`."""
+    try:
+        key_id = bytes.fromhex(word.lower().partition("=")[2].removeprefix("0x").replace(":", " "))
+    except ValueError:
+        key_id = b""
+    if not 0 < len(key_id) <= _LONGEST_ID:
+        raise UsageError(word, f"an id is 1 to {_LONGEST_ID} bytes in hex", "such as id=0a01")
+    return key_id
 
 
 def _scope(choice: TokenChoice, names: Sequence[KeyName], bundle: str = "") -> ChangeScope:

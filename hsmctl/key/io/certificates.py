@@ -19,7 +19,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.cluster.io.ca_signing import issued, requested
 from hsmctl.cluster.io.certificate_rules import check_anchor
 from hsmctl.key.io.subjects import parse_subject
-from hsmctl.key.io.token_keys import key_on_token, signature_hash
+from hsmctl.key.io.token_keys import key_on_token, own_signature_hash, signature_hash
 from hsmctl.token.rules.key_data import CertificateFacts, Sign, Subject
 
 E = TypeVar("E", bound=x509.ExtensionType)
@@ -127,7 +127,7 @@ def signing_request(public: bytes, subject: Subject, sign: Sign, hash_name: str)
     builder = x509.CertificateSigningRequestBuilder().subject_name(parse_subject(subject.name))
     if subject.hosts:
         builder = builder.add_extension(alternative_names(subject.hosts), critical=False)
-    request = builder.sign(key, signature_hash(key, hash_name))
+    request = builder.sign(key, own_signature_hash(key, hash_name))
     return request.public_bytes(serialization.Encoding.PEM)
 
 
@@ -145,7 +145,7 @@ def self_signed_certificate(
     )
     if subject.hosts:
         builder = builder.add_extension(alternative_names(subject.hosts), critical=False)
-    return builder.sign(key, signature_hash(key, hash_name)).public_bytes(serialization.Encoding.PEM)
+    return builder.sign(key, own_signature_hash(key, hash_name)).public_bytes(serialization.Encoding.PEM)
 
 
 def cluster_certificate(public: bytes, csr: str, anchor: str, sign: Sign, now: datetime) -> str:

@@ -115,6 +115,13 @@ def signature_hash(key: SigningKeyOnToken, name: str = "") -> Any:  # noqa: ANN4
     return _matching_hash(key)
 
 
+def own_signature_hash(key: SigningKeyOnToken, name: str) -> Any:  # noqa: ANN401 - as above
+    """As `signature_hash`, for a key's own request or certificate. Every CA takes SHA-256 with RSA of any size."""
+    if isinstance(key, _RsaKey):
+        name = name or "sha256"
+    return signature_hash(key, name)
+
+
 def _matching_hash(key: SigningKeyOnToken) -> hashes.SHA256 | hashes.SHA384 | hashes.SHA512:
     """The hash that fits the key's strength: tokens differ in how they treat a digest longer than the curve."""
     if isinstance(key, _EcKey) and key.key_size > 384:

@@ -194,10 +194,10 @@ def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes
     return Step(action=KeyAction.CHANGE_KEY, says=says, inputs=inputs, group=group, key_label=str(key.identity))
 
 
-def value_as_text(value: object) -> str:
+def value_as_text(name: str, value: object) -> str:
     """An attribute's value as people type it."""
     if isinstance(value, bytes):
-        return text(value)
+        return f"0x{value.hex()}" if name == "id" else text(value)
     return str(value).lower()
 
 
@@ -205,7 +205,7 @@ def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[st
     """Those of the wanted attributes that belong to this half of a pair."""
     is_public = half.identity.object_class is ObjectClass.PUBLIC
     public_uses = POSSIBLE_USES[ObjectClass.PUBLIC]
-    of_both_halves = ("label", "modifiable", "copyable", "destroyable")
+    of_both_halves = ("label", "id", "modifiable", "copyable", "destroyable")
     return {
         name: value for name, value in wanted.items() if name in of_both_halves or (name in public_uses) is is_public
     }

@@ -274,6 +274,8 @@ class Library:
 
     def _begin_search(self, session: int, address: int, count: int) -> None:
         template = template_at(address, count)
+        if b"" in (template.get(Cka.LABEL), template.get(Cka.ID)):  # UNCONFIRMED: reported for a label, with SDK 2
+            raise Failed(Ckr.TEMPLATE_INCONSISTENT)
         self._found[session] = self._softhsm.find(session, template)
         if Form.of(template).object_class in (None, PUBLIC) and template.get(Cka.TOKEN) != NO:
             foreign = self._public_keys_of_others(session, {**template, Cka.CLASS: packed(PUBLIC), Cka.TOKEN: YES})
