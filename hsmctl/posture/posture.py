@@ -233,10 +233,11 @@ class PostureChecks(Service):
         }
 
     def _policies(self, cluster: Cluster, *, with_keys: bool) -> CoverageReport:
-        """The keys are listed only after the stored password was accepted."""
+        """Keys are listed only if the stored password was accepted, or the cluster has other crypto users."""
         checks = self.use(EvidenceChecks)
         report = checks.check_policies(cluster)
-        if with_keys and report.evidence.as_user:
+        crypto_users = [user for user in report.evidence.users or () if user.may_own_keys]
+        if with_keys and (report.evidence.as_user or len(crypto_users) > 1):
             return checks.check(cluster, frozenset({EvidenceLevel.CONTROL, EvidenceLevel.HOST, EvidenceLevel.LOGIN}))
         return report
 

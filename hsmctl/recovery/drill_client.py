@@ -16,13 +16,12 @@ from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
 from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
-from hsmctl.host.rules.user import Role
 from hsmctl.net.rules.endpoint import named_client
 from hsmctl.recovery.io.drill_hosts import HostDrillFiles
-from hsmctl.recovery.manifests import crypto_user
 from hsmctl.recovery.rules.drill import RestoredContents
 from hsmctl.recovery.rules.drill_steps import DrillClient
-from hsmctl.recovery.rules.manifest import key_entries, user_entries
+from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
+from hsmctl.sync.key_listing import KeyListings
 
 
 class DrillReader(Service):
@@ -41,13 +40,13 @@ class DrillReader(Service):
             _check_can_add(state)
         return DrillClient(name=state.host, peers=self._peers(state.host, group), own_file=own_file)
 
-    def read(self, host: str, cluster: Cluster, source: str, *, own_file: bool) -> RestoredContents:
-        """The users and keys of a temporary cluster. No key is used."""
+    def read(self, host: str, cluster: Cluster, manifest: Manifest, *, own_file: bool) -> RestoredContents:
+        """The users of a temporary cluster, and the keys of the manifest's crypto users. No key is used."""
         try:
-            config = self._configure(host, cluster, source, own_file=own_file)
+            config = self._configure(host, cluster, manifest.cluster_id, own_file=own_file)
             with self.connection.console.open(cluster.cluster_id, host, config) as console:
                 _check_connected(console, cluster)
-                return self._contents(console, source)
+                return self._contents(console, manifest)
         finally:
             with suppress(HsmctlError):  # a later step tries again, after the HSMs are deleted
                 self.unconfigure(host, cluster.cluster_id, own_file=own_file)
@@ -70,17 +69,19 @@ class DrillReader(Service):
         self.connection.clients.configure(host, "cli", _add_cluster(cluster, _configured(state)[index]))
         return ""
 
-    def _contents(self, console: CliConsole, source: str) -> RestoredContents:
+    def _contents(self, console: CliConsole, manifest: Manifest) -> RestoredContents:
         """A restored cluster has the users and passwords of its source."""
-        users = user_entries(console.users())
-        try:
-            with console.login(crypto_user(self.connection, source), Role.CRYPTO_USER) as session:
-                keys, total = session.keys()
-        except HsmctlError as error:
-            return RestoredContents(users=users, unread=str(error))
-        if (total or 0) > len(keys):
-            return RestoredContents(users=users, unread=f"only {len(keys):,} of {total:,} keys were listed")
-        return RestoredContents(users=users, keys=key_entries(keys))
+        users = console.users()
+        listings = self.use(KeyListings)
+        logins = listings.logins(manifest.cluster_id, users, may_prompt=True, only=manifest.listed_by)
+        listing = listings.through(console, logins)
+        reasons = {other.user: other.why for other in listing.unlisted}
+        unread = {
+            user: reasons.get(user, "the backup does not have this user")
+            for user in manifest.listed_by
+            if user in reasons or user not in listing.listed_by
+        }
+        return RestoredContents(users=user_entries(users), keys=key_entries(listing.keys), unread=unread)
 
     def _peers(self, host: str, group: str) -> tuple[str, ...]:
         """What a security group must allow for this host: its source, else the members of the source cluster's."""

@@ -17,6 +17,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait, until
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
 from hsmctl.base.text_format import counted, instant, lasting
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -35,7 +36,7 @@ from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, RETENTION_DAYS, ClusterSubnet
 from hsmctl.cluster.rules.past_drills import RECORD
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-from hsmctl.connection import Service
+from hsmctl.connection import Service, is_stored
 from hsmctl.recovery.drill_client import DrillReader
 from hsmctl.recovery.drill_removal import DrillRemoval
 from hsmctl.recovery.io.account import AwsRecoveryAccount
@@ -79,6 +80,8 @@ class DrillOptions:
     signer: Path | None = None
     client: str | None = None
     subnet: str | None = None
+    asks_passwords: bool = False
+    """Whether those that are not stored are asked for with the plan: no prompt may wait while an HSM costs money."""
 
 
 class Drills(Service):
@@ -160,10 +163,19 @@ class Drills(Service):
         if manifest.cluster_id != origin(backup):
             why = f"it describes {manifest.cluster_id}, but the backup is of {origin(backup)}"
             raise Conflict(str(file), why, "give another --manifest or --backup")
-        if manifest.as_user.lower() != self.connection.context_of(manifest.cluster_id).user.lower():
-            why = f"it lists the keys visible to {manifest.as_user}, but the context uses a different crypto user"
-            raise Conflict(str(file), why, f"use a context with the user {manifest.as_user}")
+        for user in manifest.listed_by:
+            self._check_password(manifest.cluster_id, user, file, asks=options.asks_passwords)
         return signed
+
+    def _check_password(self, cluster_id: str, user: str, manifest: Path, *, asks: bool) -> None:
+        """Read the password of a crypto user of the manifest; without it, the drill could not pass."""
+        has_stored_password = is_stored(self.connection.checking_source(cluster_id, user))
+        if not has_stored_password and user not in self.connection.named_crypto_users(cluster_id):
+            why = f"it lists the keys of {user}, whose password the context does not have"
+            fix = "say where it is stored: " + config_set({f"passwords.{user}": PASSWORD_SOURCE})
+            raise Conflict(str(manifest), why, fix)
+        if asks:
+            self.connection.user_login(cluster_id, user)
 
     def _subnet(self, wanted: str | None, cluster: Cluster | None) -> ClusterSubnet:
         """This subnet, else one in which the source cluster works, else one of the context."""
@@ -267,7 +279,9 @@ class Drills(Service):
 
     def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
         source = DrillInputs.of(step.inputs).source
-        yield StepSecret(read=partial(self.connection.checking_login, source))
+        for user in self.connection.named_crypto_users(source):
+            if not is_stored(self.connection.checking_source(source, user)):
+                yield StepSecret(read=partial(self.connection.user_login, source, user))
 
     def _recorded(self, step: Step, _: StepResults) -> StepResults | None:
         result = self._result_of(step)
@@ -280,7 +294,7 @@ class Drills(Service):
         cluster = self.account.cluster(base.temporary_cluster)
         manifest = read_manifest(Path(base.manifest), base.manifest_sha256)
         yield f"running cloudhsm-cli on {client.host}"
-        restored = self.use(DrillReader).read(client.host, cluster, base.cluster_id, own_file=bool(client.own_file))
+        restored = self.use(DrillReader).read(client.host, cluster, manifest, own_file=bool(client.own_file))
         if manifest.hidden_keys and not restored.unread:
             restored = replace(restored, count=(yield from self._count(cluster)))
         return judged(base, manifest, restored)
@@ -317,7 +331,7 @@ class Drills(Service):
 
 def _is_signed(signed: VerifiedManifest) -> Precondition:
     manifest = signed.manifest
-    holds = f"{counted(len(manifest.keys), 'key')} and {counted(len(manifest.users), 'user')}"
+    holds = f"{counted(len(manifest.users), 'user')} and {manifest.scope.keys}"
     why = f"{holds} at {instant(manifest.taken_at)}, signed by SHA-256 {signed.signer[:16]}…"
     return Precondition(what="the manifest's signature is valid", holds=True, why=why)
 

@@ -11,15 +11,15 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
-from hsmctl.connection import Connection, Service
+from hsmctl.connection import Service
 from hsmctl.host.approval import SigningKey
 from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
 from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceLevel
+from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.verdict import SyncVerdict
-from hsmctl.token.login import Login
+from hsmctl.sync.rules.key_scope import KeyScope
 
 _RECORD = "manifest-signed"
 _NAME = "%Y%m%dT%H%M%S.%fZ.json"
@@ -46,17 +46,20 @@ class Manifests(Service):
 
     def sign(
         self, cluster: Cluster, key: SigningKey, *, host: str | None, copy: Path | None, seconds: float
-    ) -> VerifiedManifest:
+    ) -> tuple[VerifiedManifest, KeyScope]:
         """Read the cluster through a client host, sign its manifest and keep it; `copy` is a second file for it.
+
+        It also returns whose keys were listed, and why those of others were not.
 
         Raises:
             Conflict: the cluster was not seen to be healthy.
         """
-        crypto_user(self.connection, cluster.cluster_id)  # a prompt comes before the time limit starts
+        self.use(KeyListings).ask_passwords(cluster.cluster_id)  # a prompt comes before the time limit starts
         report = self.use(EvidenceChecks).check(
             cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds, may_prompt=True
         )
-        manifest = _manifest(report, self.clock.now())
+        scope = _healthy_scope(report)
+        manifest = _manifest(report.evidence, scope, self.clock.now())
         signed = SignedManifest.of(manifest, key)
         if copy is not None:
             signed.write(copy)
@@ -64,7 +67,7 @@ class Manifests(Service):
         self.journal.append(_RECORD, {**what, "sha256": signed.digest, "signer": signed.signer})
         file = self.folder / cluster.cluster_id / manifest.taken_at.astimezone(UTC).strftime(_NAME)
         signed.keep(file)
-        return VerifiedManifest(manifest, copy or file, signed.digest, signed.signer)
+        return VerifiedManifest(manifest, copy or file, signed.digest, signed.signer), scope
 
     def kept(self, cluster_id: str) -> dict[datetime, Path]:
         """The files of a cluster's manifests on this machine, by their time."""
@@ -100,36 +103,49 @@ class Manifests(Service):
         return VerifiedManifest(read_manifest(file, signed.digest), file.absolute(), signed.digest, signed.signer)
 
 
-def _manifest(report: CoverageReport, now: datetime) -> Manifest:
-    seen = report.evidence
-    if against := _unhealthy(report):
-        hint = Command("sync check", cluster=seen.cluster_id, options={"--via": "login"})
-        raise Conflict(f"cannot sign a manifest: {seen.cluster_id} could not be confirmed healthy", against, hint)
-    keys = key_entries([key for key in seen.keys or () if seen.listed_by[key.reference] == seen.as_user])
+def _manifest(seen: ClusterEvidence, scope: KeyScope, now: datetime) -> Manifest:
+    keys = key_entries(seen.keys or ())
+    hidden_keys = 0
+    if not scope.complete:
+        hidden_keys = max(0, min(seen.counts[KEY_METRIC].values()) - len(keys))
     return Manifest(
         cluster_id=seen.cluster_id,
         taken_at=now,
         as_user=seen.as_user,
-        hidden_keys=max(0, min(seen.counts[KEY_METRIC].values()) - len(keys)),
+        listed_by=scope.listed_by,
+        has_all_keys=scope.complete,
+        hidden_keys=hidden_keys,
         users=user_entries(seen.users or ()),
         keys=keys,
     )
 
 
-def _unhealthy(report: CoverageReport) -> str:
-    """Why the report is no basis for a manifest; empty if it is one."""
+def _healthy_scope(report: CoverageReport) -> KeyScope:
+    """Whose keys a report has, if it is a basis for a manifest.
+
+    Raises:
+        HsmctlError: it is none.
+    """
     seen = report.evidence
-    if report.verdict is not SyncVerdict.NO_DIFFERENCE_SEEN:
-        return next((finding.sentence for finding in report.findings), report.verdict)
+    scope = seen.key_scope
+    if scope is None and seen.users is not None and not seen.failures:
+        raise Conflict("no crypto user", "only a crypto user can list keys", ADD_CRYPTO_USER)
+    against = _unhealthy(report)
+    if scope is None or against:
+        hint = Command("sync check", cluster=seen.cluster_id, options={"--via": "login"})
+        raise Conflict(f"cannot sign a manifest: {seen.cluster_id} could not be confirmed healthy", against, hint)
+    return scope
+
+
+def _unhealthy(report: CoverageReport) -> str:
+    """Why the report is no basis for a manifest; empty if it is one. A failed login costs only that user's keys."""
+    seen = report.evidence
+    login_failures = set(map(str, seen.failed_logins.values())) if seen.keys is not None else set()
+    for problem in report.problems:
+        if problem.says not in login_failures:
+            return problem.sentence
     if odd := (*seen.degraded, *seen.moving):
         return f"not ACTIVE: {', '.join(odd)}"
     if seen.keys is None or (seen.total or 0) > len(seen.keys):
         return "not all keys were listed"
     return "" if seen.counts.get(KEY_METRIC) else "CloudWatch has no key count"
-
-
-def crypto_user(connection: Connection, cluster_id: str) -> Login:
-    """The crypto user of a cluster."""
-    if (login := connection.checking_login(cluster_id)) is None:
-        raise Conflict("no crypto user", "only a crypto user can list keys", ADD_CRYPTO_USER)
-    return login

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from collections.abc import Mapping, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.safety_checks import SafetyChecks
-from hsmctl.connection import Service
+from hsmctl.connection import Service, is_stored
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
@@ -23,9 +22,9 @@ from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace
 from hsmctl.recovery.rules.what_if import KeyFacts, LossFacts
 from hsmctl.recovery.timed_reads import TimedReads
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.token.login import Login
 
 _KEY_PART = 0.9
 """The part of the time limit for the keys, so that what was read of them still arrives."""
@@ -34,16 +33,27 @@ _KEY_PART = 0.9
 class WhatIfs(Service):
     """Collects the facts of a what-if. It changes nothing and uses no key."""
 
-    def facts(self, cluster: Cluster, read_keys: Callable[[Cluster, float], KeyFacts], seconds: float) -> LossFacts:
-        """Read everything at the same time; what fails or is late is kept as such."""
+    def facts(self, cluster: Cluster, seconds: float, *, via: str | None = None, may_prompt: bool = False) -> LossFacts:
+        """Read everything at the same time; what fails or is late is kept as such.
+
+        `via` is the evidence about keys: `control` for counts alone, `login` for a listing that counts cannot replace.
+        """
+        if may_prompt and via != "control":
+            self.use(KeyListings).ask_passwords(cluster.cluster_id)
         reads = TimedReads(self.clock, seconds)
-        keys = reads.start("the keys", lambda: read_keys(cluster, _KEY_PART * seconds))
+        keys = reads.start("the keys", lambda: self._keys(cluster, _KEY_PART * seconds, via, may_prompt=may_prompt))
         unhealthy = reads.start("CloudWatch", lambda: self._unhealthy(cluster))
         backups = reads.start("CloudHSM", lambda: self.use(Backups).usable(cluster.cluster_id))
         stores = reads.start("KMS", self.use(AwsKeyStores).all)
         clients = self._clients(cluster, reads)
         return LossFacts(
-            cluster=cluster, unhealthy=unhealthy(), keys=keys(), backups=backups(), key_stores=stores(), clients=clients
+            cluster=cluster,
+            unhealthy=unhealthy(),
+            keys=keys(),
+            backups=backups(),
+            key_stores=stores(),
+            clients=clients,
+            needs_key_list=via == "login",
         )
 
     def _unhealthy(self, cluster: Cluster) -> frozenset[str]:
@@ -73,16 +83,22 @@ class WhatIfs(Service):
         zones = {zone: hsm.zone for hsm in cluster.hsms if (zone := _zone_id(locate_hsm(snapshot, hsm, 4)))}
         return {name: _place(client, snapshot, zones, pairs) for name, client in clients.items()}
 
-    def key_reader(self, login: Login | None, *, by_host: bool = False) -> Callable[[Cluster, float], KeyFacts]:
-        """Reads where keys are, within some seconds: on each HSM of the lab, else through a client host."""
+    def _keys(self, cluster: Cluster, seconds: float, via: str | None, *, may_prompt: bool) -> KeyFacts:
+        """Where keys are: on each HSM of the lab if one user sees all of them, else as a client host reports."""
         connection = self.connection
-        if login and not by_host and connection.context.conveniences.hsms_are_tokens:
-            return lambda cluster, seconds: tuple(
-                connection.use(ReplicaChecks).readings(connection.replicas(cluster), seconds=seconds)
-            )
-        check = partial(self.use(EvidenceChecks).check, may_prompt=True)
-        levels = frozenset(EvidenceLevel if login else [EvidenceLevel.CONTROL])
-        return lambda cluster, seconds: check(cluster, levels, None, connection.clock.monotonic() + seconds).evidence
+        deadline = self.clock.monotonic() + seconds
+        context = connection.context_of(cluster)
+        if via is None and context.conveniences.hsms_are_tokens and (may_prompt or is_stored(context.password)):
+            readings = tuple(self.use(ReplicaChecks).readings(connection.replicas(cluster), seconds=seconds))
+            inventories = [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
+            if all((inventory.total or 0) <= len(inventory.keys) for inventory in inventories):
+                return readings
+        levels = {EvidenceLevel.CONTROL}
+        if via != "control" and (connection.named_crypto_users(cluster.cluster_id) or context.passwords):
+            levels = set(EvidenceLevel)
+        return (
+            self.use(EvidenceChecks).check(cluster, frozenset(levels), None, deadline, may_prompt=may_prompt).evidence
+        )
 
 
 def _place(client: Client, snapshot: Snapshot, zones: Mapping[str, str], pairs: Sequence[PairResult]) -> ClientPlace:

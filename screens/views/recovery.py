@@ -73,9 +73,7 @@ def _report(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
 
 
 def _zones(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
-    facts = connection.use(WhatIfs).facts(
-        cluster, connection.use(WhatIfs).key_reader(connection.stored_login(cluster)), SECONDS
-    )
+    facts = connection.use(WhatIfs).facts(cluster, SECONDS)
     groups = {f"If {loss.name} fails": after(facts, loss).findings for loss in losses(cluster)}
     return [RecoveryRow(about, finding) for about, findings in groups.items() for finding in findings]
 

@@ -1,23 +1,30 @@
 """A drill says exactly what did not come back, and deletes what it created and nothing else."""
 
+import json
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import replace
 from decimal import Decimal
+from hashlib import sha256
 
 import pytest
 from support.recovery.drill_world import BACKUP, CONFIRM, TEMPORARY, Crash, DrillWorld, reported
 from support.schema_check import validate
+from support.sync.applications import hold_keys, owned_key, stored_password
 from support.world import CLUSTER, HSMS, NOW, REGION, ZONES, lab_context
 
+from hsmctl.access.signing_keys import SigningKeyOpener
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.creation_checks import Quota
+from hsmctl.recovery.io.manifest_files import SignedManifest
 
 BEFORE_CREATION, BEFORE_COMPARISON = 4, 22
 """Moments of a crash."""
+PAYMENTS_KEY = owned_key(9, "cards", "payments")
 
 
 @pytest.fixture
@@ -40,7 +47,7 @@ def crashed(world, moment):
 def test_a_good_backup_passes_with_both_kinds_of_cloudhsm_cli(world, own_file, hsms):
     world.recovery.own_file = own_file
     ran = world.drill("-o", "json")
-    assert ran.document["data"]["says"] == "restored 5 keys (checked as user crypto_user) and 3 users"
+    assert ran.document["data"]["says"] == "restored 3 users and all 5 keys of crypto_user"
     assert (ran.code, world.plane.bought, world.left()) == (0, 1 + hsms, set())
     validate(ran.document, "backup.drill@1")
 
@@ -82,12 +89,68 @@ def test_every_difference_is_named(world):
     assert (ran.code, world.left()) == (1, set())
 
 
+def with_application(folder):
+    """A cluster in which the user payments owns a sixth key."""
+    world = DrillWorld(folder)
+    hold_keys(world, *(owned_key(number, f"kek-{number}", "crypto_user") for number in range(5)), PAYMENTS_KEY)
+    world.backup = deepcopy(world.consoles.cluster)
+    return world
+
+
+def test_the_key_of_another_user_that_a_backup_lacks_is_named(tmp_path):
+    world = with_application(tmp_path)
+    context = replace(lab_context(), passwords={"payments": stored_password(tmp_path, "payments")})
+    assert "Covers all 6 keys of 2 crypto users." in world.sign(context=context).out
+    assert "keys of payments, whose password" in world.drill().err
+    assert world.plane.bought == 0
+    world.backup.keys = world.backup.keys[:5]
+    ran = world.drill(context=context)
+    assert ran.code == 1
+    assert "secret-key cards" in ran.out
+
+
+def test_a_user_that_cannot_log_in_to_the_backup_costs_only_its_keys(tmp_path):
+    world = with_application(tmp_path)
+    context = replace(lab_context(), passwords={"payments": stored_password(tmp_path, "payments")})
+    world.sign(context=context)
+    for users in world.backup.users.values():
+        users["payments"] = replace(users["payments"], password="an older one")
+    ran = world.drill(context=context)
+    assert ran.code == 3
+    assert "the users and 5 keys were restored, but the keys of payments could not be read" in ran.out
+
+
+def test_a_manifest_is_signed_without_the_keys_of_a_user_whose_password_is_refused(tmp_path):
+    world = with_application(tmp_path)
+    ran = world.sign(
+        context=replace(lab_context(), passwords={"payments": stored_password(tmp_path, "payments", "wrong")})
+    )
+    assert ran.code == 6
+    assert "Covers 5 of 6 keys. The other one, of payments, was not listed." in ran.out
+
+
+def test_a_manifest_of_an_earlier_version_is_compared_for_its_one_user(tmp_path):
+    world = with_application(tmp_path)
+    world.sign("--out", tmp_path / "old.json")
+    document = json.loads((tmp_path / "old.json").read_text())
+    del document["manifest"]["listed_by"], document["manifest"]["has_all_keys"]
+    data = json.dumps(document).encode()
+    key = world.hsmctl().use(SigningKeyOpener).open(str(tmp_path / "key.pem"), lambda: None)
+    SignedManifest(data, key.sign(sha256(data).digest()), key.public_key).write(tmp_path / "old.json")
+    world.estate.keys["hsm-new00000000"] = (6,)
+    context = replace(lab_context(), passwords={"payments": stored_password(tmp_path, "payments")})
+    ran = world.drill("--manifest", tmp_path / "old.json", context=context)
+    assert ran.code == 0
+    assert "The other one, of payments, was compared by count only." in ran.out
+    assert world.backup.attempts == ["crypto_user"]
+
+
 @pytest.mark.parametrize(
     ("counts", "code", "says"),
     [((9,), 0, "by count only"), ((7,), 1, "2 in the backup, 4 in the manifest"), ((), 0, "not compared")],
 )
 def test_keys_of_other_users_are_counted(tmp_path, counts, code, says):
-    world = DrillWorld(tmp_path)
+    world = with_application(tmp_path)
     world.estate.keys = {**dict.fromkeys(HSMS, (9,)), "hsm-new00000000": counts}
     world.sign()
     ran = world.drill()

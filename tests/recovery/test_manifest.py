@@ -36,7 +36,10 @@ def test_a_manifest_needs_its_signer_its_user_and_its_bytes(tmp_path):
     words = ("backup", "drill", "--dry-run", "--manifest", file, "--signer", f"{file}.pem")
     assert elsewhere.run(*words).code == elsewhere.run("posture", "verify", file).code == 0
     assert "its signing key" in elsewhere.run(*words[:-2]).err
-    assert "a different crypto user" in elsewhere.run(*words, context=replace(lab_context(), user="bob")).err
+    assert (
+        "whose password the context does not have"
+        in elsewhere.run(*words, context=replace(lab_context(), user="bob")).err
+    )
     file.write_text(file.read_text().replace("kek-1", "kek-9"))
     assert "it was modified" in elsewhere.run(*words).err
 

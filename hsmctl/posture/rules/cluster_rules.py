@@ -120,8 +120,12 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
 def _keys_compared(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """Equal counts do not show that the keys are the same; a listing does, or a recent sync check."""
     evidence = report.evidence
-    if evidence.keys is not None:
-        yield kept(f"{report.headline}. {report.not_checked}".rstrip(". "))
+    if scope := evidence.key_scope:
+        says = f"{report.headline}. {report.not_checked}".rstrip(". ")
+        if scope.complete:
+            yield kept(says)
+        else:
+            yield unknown(says, scope.unlisted_users[0] if len(scope.unlisted_users) == 1 else "", scope.fix)
     elif not _last_check_listed_keys(report, facts):
         fix = Command("sync check", cluster=evidence.cluster_id)
         yield unknown("the keys were not compared, and equal counts do not prove that they are the same", "keys", fix)

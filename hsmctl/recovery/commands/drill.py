@@ -72,15 +72,12 @@ def drill(
     signs the manifest. Exit code 1: the drill failed. 3: it could not compare.
     """
     from hsmctl.recovery.drills import DrillOptions, Drills
-    from hsmctl.recovery.manifests import crypto_user
 
     def make() -> Plan:
-        wanted = DrillOptions(manifest=manifest, signer=signer, client=client, subnet=subnet)
-        chosen = _backup(session, cluster, backup)
-        plan = session.connection.use(Drills).plan_drill(chosen, wanted)
-        if not options.dry_run:
-            crypto_user(session.connection, origin(chosen))  # no prompt may wait while an HSM costs money
-        return plan
+        wanted = DrillOptions(
+            manifest=manifest, signer=signer, client=client, subnet=subnet, asks_passwords=not options.dry_run
+        )
+        return session.connection.use(Drills).plan_drill(_backup(session, cluster, backup), wanted)
 
     return run_change(session, options, make, partial(_finish, session))
 

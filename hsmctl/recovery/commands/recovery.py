@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import counted
@@ -23,6 +24,7 @@ from hsmctl.recovery.commands.finding_output import check_of, finding_lines
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
+from hsmctl.sync.rules.key_scope import KeyScope
 
 _HOME = {BAD: "recovery is at risk", WARN: "restore test passed with warnings", OK: "restore test passed"}
 _STANDBY = {
@@ -43,6 +45,7 @@ class ManifestWritten:
     as_user: str
     keys: int
     hidden_keys: int
+    key_scope: KeyScope
     users: int
     sha256: str
     key_sha256: str
@@ -101,7 +104,8 @@ def manifest(
 ) -> int:
     """Sign the list of a healthy cluster's keys and users, for later drills.
 
-    It is kept in the state folder and holds no secret. A cluster whose HSMs differ is refused.
+    It is kept in the state folder and holds no secret. A cluster whose HSMs differ is refused. It has the keys of
+    every crypto user whose password is stored; exit code 6 if one of them could not log in.
     """
     from hsmctl.access.signing_keys import SigningKeyOpener
     from hsmctl.recovery.manifests import Manifests
@@ -111,7 +115,7 @@ def manifest(
     chosen = lasting_cluster(connection, cluster)
     prompt = Prompt(PromptKind.PASSPHRASE, key)
     opened = connection.use(SigningKeyOpener).open(key, lambda: connection.asked(prompt, None))
-    signed = connection.use(Manifests).sign(chosen, opened, host=client, copy=copy, seconds=deadline)
+    signed, scope = connection.use(Manifests).sign(chosen, opened, host=client, copy=copy, seconds=deadline)
     written = ManifestWritten(
         cluster_id=chosen.cluster_id,
         file=str(signed.file),
@@ -119,11 +123,14 @@ def manifest(
         as_user=signed.manifest.as_user,
         keys=len(signed.manifest.keys),
         hidden_keys=signed.manifest.hidden_keys,
+        key_scope=scope,
         users=len(signed.manifest.users),
         sha256=signed.digest,
         key_sha256=signed.signer,
     )
-    return session.show(MANIFEST, written, region=chosen.region)
+    return session.show(
+        MANIFEST, written, region=chosen.region, code=ExitCode.PARTIAL if scope.failures else ExitCode.OK
+    )
 
 
 @verb(
@@ -160,10 +167,13 @@ def _report_check(shown: RecoveryReport) -> Check:
 
 
 def _manifest_lines(shown: ManifestWritten, _: Page) -> Iterator[str]:
-    holds = f"{counted(shown.keys, 'key')} (as user {shown.as_user}) and {counted(shown.users, 'user')}"
+    scope = shown.key_scope
+    holds = f"{counted(shown.keys, 'key')} and {counted(shown.users, 'user')}"
     yield f"{Mark.REPORTED.glyph} manifest of {shown.cluster_id}: {holds}"
-    if shown.hidden_keys:
-        yield f"  counted but not listed: {counted(shown.hidden_keys, 'key')} of other users"
+    yield f"  {scope.line}"
+    yield from (f"  {failure}" for failure in scope.failures)
+    if scope.fix:
+        yield "  next: " + scope.fix
     yield f"  file {shown.file}"
     yield f"  signed by the key with SHA-256 {shown.key_sha256}"
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 
 import click
 
@@ -49,7 +48,7 @@ def _select_region(ctx: click.Context, _: click.Parameter, region: str | None) -
     "--via",
     cls=Rare,
     type=click.Choice(["control", "login"]),
-    help="Evidence about keys: AWS's counts (control), plus a crypto user (login). Default: login, or each lab HSM.",
+    help="Evidence about keys: AWS's counts (control), plus the crypto users (login). Default: login, or each lab HSM.",
 )
 @click.option(
     "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="3m", show_default=True, help="Time limit."
@@ -88,10 +87,7 @@ verbs = (what_if,)
 def _without(
     session: Session, cluster: Cluster, lost: Sequence[Loss], via: str | None, seconds: float
 ) -> tuple[LossOutcome, ...]:
-    what_ifs = session.connection.use(WhatIfs)
-    login = None if via == "control" else session.connection.checking_login(cluster)
-    facts = what_ifs.facts(cluster, what_ifs.key_reader(login, by_host=via == "login"), seconds)
-    facts = replace(facts, needs_key_list=via == "login")
+    facts = session.connection.use(WhatIfs).facts(cluster, seconds, via=via, may_prompt=True)
     return tuple(after(facts, loss) for loss in lost)
 
 
@@ -99,8 +95,7 @@ def _without_region(session: Session, cluster: Cluster, seconds: float) -> tuple
     from hsmctl.recovery.report import RecoveryReports
 
     connection = session.connection
-    what_ifs = session.connection.use(WhatIfs)
-    facts = what_ifs.facts(cluster, what_ifs.key_reader(None), seconds / 2)
+    facts = connection.use(WhatIfs).facts(cluster, seconds / 2, via="control")
     standby = connection.use(RecoveryReports).report(cluster, seconds=seconds / 2).standby
     return (after(facts, Loss("region", cluster.region), standby),)
 

@@ -115,10 +115,13 @@ def _damage(data: bytes) -> str:
 
 
 def _manifest(fields: Mapping[str, Any]) -> Manifest:
+    """One that 0.2.0 or an earlier version has signed has the keys of `as_user` alone."""
     return Manifest(
         cluster_id=str(fields["cluster_id"]),
         taken_at=datetime.fromisoformat(fields["taken_at"]).astimezone(UTC),
         as_user=str(fields["as_user"]),
+        listed_by=tuple(str(user).lower() for user in fields.get("listed_by", [fields["as_user"]])),
+        has_all_keys=bool(fields.get("has_all_keys", not fields["hidden_keys"])),
         hidden_keys=int(fields["hidden_keys"]),
         users=tuple(ManifestEntry(**each) for each in fields["users"]),
         keys=tuple(ManifestEntry(**each) for each in fields["keys"]),

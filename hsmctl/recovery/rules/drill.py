@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
 
@@ -13,7 +13,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
 from hsmctl.base.stored_commands import restore_advice, stored_commands
-from hsmctl.base.text_format import age, counted
+from hsmctl.base.text_format import age, counted, user_names
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.cluster.rules.past_drills import RECORD
 from hsmctl.recovery.rules.manifest import BackupDifference, Manifest, ManifestEntry, Mismatch, differences
@@ -68,16 +68,16 @@ class RestoredContents:
 
     users: tuple[ManifestEntry, ...]
     keys: tuple[ManifestEntry, ...] = ()
-    unread: str = ""
-    """Why the keys could not be read."""
+    unread: Mapping[str, str] = field(default_factory=dict)
+    """Why the keys of a crypto user of the manifest could not be read, by user."""
     count: int | None = None
     """CloudWatch's count of all token keys, if it was needed and arrived."""
 
 
 def judged(base: DrillResult, manifest: Manifest, restored: RestoredContents) -> DrillResult:
     """The result with its verdict. A known difference counts more than keys that could not be read."""
-    wanted = manifest.users if restored.unread else (*manifest.users, *manifest.keys)
-    found, more = differences(wanted, (*restored.users, *restored.keys))
+    wanted_keys = manifest.keys_seen_by({*manifest.listed_by} - restored.unread.keys())
+    found, more = differences((*manifest.users, *wanted_keys), (*restored.users, *restored.keys))
     found = (*found, *_fewer_hidden(manifest, restored))
     notes = tuple(_limits(manifest, restored, more))
     if found:
@@ -85,13 +85,15 @@ def judged(base: DrillResult, manifest: Manifest, restored: RestoredContents) ->
         notes = (_time_between(manifest.taken_at, base.backup_at), *notes)
         return replace(base, verdict=DrillVerdict.FAILED, says=says, differences=found[:_MOST_DIFFERENCES], notes=notes)
     if restored.unread:
-        fix = f"use the password that {manifest.as_user} had at the time of the backup, and repeat the drill"
-        return replace(
-            base, says=f"the users were restored, but the keys could not be read: {restored.unread}", fix=fix
-        )
-    keys = counted(len(manifest.keys), "key")
-    users = counted(len(manifest.users), "user")
-    says = f"restored {keys} (checked as user {manifest.as_user}) and {users}"
+        users = user_names([*restored.unread])
+        fix = f"use the password that {users} had at the time of the backup, and repeat the drill"
+        restored_keys = f" and {counted(len(wanted_keys), 'key')}" if wanted_keys else ""
+        return replace(base, says=f"the users{restored_keys} were restored, but {_unread_keys(restored)}", fix=fix)
+    scope = manifest.scope
+    keys = (
+        scope.keys if scope.complete else f"the {counted(len(manifest.keys), 'key')} of {user_names(scope.listed_by)}"
+    )
+    says = f"restored {counted(len(manifest.users), 'user')} and {keys}"
     return replace(base, verdict=DrillVerdict.PASSED, says=says, fix="", notes=notes)
 
 
@@ -103,15 +105,20 @@ def _fewer_hidden(manifest: Manifest, restored: RestoredContents) -> Iterator[Ba
 
 def _limits(manifest: Manifest, restored: RestoredContents, more: int) -> Iterator[str]:
     if restored.unread:
-        yield f"the keys could not be read: {restored.unread}"
+        yield _unread_keys(restored)
         return
-    if manifest.hidden_keys:
-        how = "not compared, CloudWatch had no count" if restored.count is None else "compared by count only"
-        yield f"{counted(manifest.hidden_keys, 'key')} of other users: {how}"
+    scope = manifest.scope
+    if not scope.complete:
+        fate = "not compared: CloudWatch had no count" if restored.count is None else "compared by count only"
+        yield f"Covers {scope.keys}. {scope.others(fate)}"
     if blind := sum(not key.fingerprint for key in manifest.keys):
         yield f"{counted(blind, 'key')} without a check value: compared only by reference and attributes"
     if more:
         yield f"keys and users in the backup that the manifest does not have: {more:,}"
+
+
+def _unread_keys(restored: RestoredContents) -> str:
+    return "; ".join(f"the keys of {user} could not be read: {why}" for user, why in restored.unread.items())
 
 
 def _time_between(manifest: datetime, backup: datetime) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from hashlib import sha256
@@ -11,7 +11,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.text_format import brief, printable
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import HsmUser
+from hsmctl.host.rules.user import HsmUser, Role
+from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
 _POINT_BYTES = (133, 97, 65, 57, 32)
 """Lengths of bare EC points. Some releases print a DER header before them."""
@@ -35,6 +36,11 @@ class ManifestEntry:
         """What stands for a key's value; empty for users and for keys without a check value."""
         return self.check_value + self.public_sha256
 
+    @property
+    def users(self) -> set[str]:
+        """The owner of a key, and the users that it is shared with."""
+        return {*self.attributes.get("owners", "").split(), *self.attributes.get("shared-users", "").split()}
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Manifest:
@@ -43,11 +49,32 @@ class Manifest:
     cluster_id: str
     taken_at: datetime
     as_user: str
-    """The crypto user that listed the keys."""
+    """The first of `listed_by`."""
+    listed_by: tuple[str, ...]
+    """The crypto users that listed the keys."""
+    has_all_keys: bool
     hidden_keys: int
     """How many more token keys CloudWatch counted: those of other users."""
     users: tuple[ManifestEntry, ...]
     keys: tuple[ManifestEntry, ...]
+
+    @property
+    def scope(self) -> KeyScope:
+        """Whose keys it has."""
+        crypto_users = (user.name for user in self.users if user.attributes.get("role") == Role.CRYPTO_USER)
+        unlisted = (
+            UnlistedUser(user=name, reason=UnlistedReason.NOT_ASKED, why="the manifest does not have its keys")
+            for name in crypto_users
+            if name not in self.listed_by
+        )
+        counted_keys = len(self.keys) + self.hidden_keys if self.has_all_keys or self.hidden_keys else None
+        return KeyScope.of(len(self.keys), self.listed_by, unlisted, counted_keys)
+
+    def keys_seen_by(self, users: Collection[str]) -> tuple[ManifestEntry, ...]:
+        """The keys that these of its crypto users are known to have listed."""
+        if {*users} >= {*self.listed_by}:
+            return self.keys
+        return tuple(key for key in self.keys if not key.users.isdisjoint(users))
 
 
 class Mismatch(Scale):

@@ -13,6 +13,7 @@ from hsmctl.base.text_format import counted, some
 from hsmctl.host.rules.user import FULL
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.replica import Reading
 
 TOPIC = "keys"
@@ -58,9 +59,9 @@ def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str], *, ne
 
 
 def _no_difference(evidence: ClusterEvidence, hsms: int, counts: int, *, needs_list: bool) -> RecoveryFinding:
-    if evidence.keys is not None and (evidence.connected or 0) >= hsms:
-        says = f"{counted(len(evidence.keys), 'key')} checked as user {evidence.as_user}; all are on every HSM"
-        return RecoveryFinding(TOPIC, OK, says)
+    scope = evidence.key_scope
+    if scope and (evidence.connected or 0) >= hsms:
+        return _listed_keys(scope, are_others_counted=counts == hsms, needs_list=needs_list)
     failure = evidence.failures.get(EvidenceLevel.HOST) or evidence.failures.get(EvidenceLevel.LOGIN)
     if failure and needs_list:
         return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {failure}", _CHECK)
@@ -71,3 +72,12 @@ def _no_difference(evidence: ClusterEvidence, hsms: int, counts: int, *, needs_l
         return RecoveryFinding(TOPIC, OK, says)
     why = next(iter(evidence.failures.values()), "some HSMs have no key count")
     return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {why}", _CHECK)
+
+
+def _listed_keys(scope: KeyScope, *, are_others_counted: bool, needs_list: bool) -> RecoveryFinding:
+    """The finding if every HSM has the keys that were listed."""
+    others = scope.others("compared by count" if are_others_counted else "not listed")
+    says = "; ".join((f"every HSM has {scope.keys}. {others}".rstrip(". "), *scope.failures))
+    if scope.complete or (are_others_counted and not needs_list):
+        return RecoveryFinding(TOPIC, OK, says, scope.fix)
+    return RecoveryFinding(TOPIC, UNKNOWN, says, scope.fix or _CHECK)

@@ -18,6 +18,7 @@ from hsmctl.recovery.rules.client_loss import ClientFacts, client_after
 from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, unread, worst
 from hsmctl.recovery.rules.sole_copies import TOPIC, by_evidence, by_readings
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.replica import Reading
 
 KeyFacts = ClusterEvidence | tuple[Reading, ...]
@@ -60,6 +61,8 @@ class LossOutcome:
     hsms_lost: tuple[str, ...]
     hsms_left: tuple[str, ...]
     findings: tuple[RecoveryFinding, ...]
+    key_scope: KeyScope | None = None
+    """Whose keys a client host has listed; null if it has listed none."""
 
 
 def losses(cluster: Cluster, zone: str | None = None, hsm: str | None = None) -> tuple[Loss, ...]:
@@ -88,7 +91,14 @@ def after(facts: LossFacts, loss: Loss, standby: Sequence[RecoveryFinding] = ())
         hsms_lost=_ids(lost),
         hsms_left=_ids(left),
         findings=findings,
+        key_scope=_key_scope(facts.keys),
     )
+
+
+def _key_scope(keys: Outcome[KeyFacts]) -> KeyScope | None:
+    if not isinstance(keys, Failed) and isinstance(keys.value, ClusterEvidence):
+        return keys.value.key_scope
+    return None
 
 
 def _ids(hsms: Sequence[Hsm]) -> tuple[str, ...]:

@@ -143,12 +143,12 @@ class DrillWorld(World):
     def run(self, *words, **more):
         return hsmctl(self, *map(str, words), folder=self.folder, **more)
 
-    def sign(self, *words):
+    def sign(self, *words, **more):
         write_key(self.folder / "key.pem")
-        return self.run("recovery", "manifest", "--sign", self.folder / "key.pem", *words)
+        return self.run("recovery", "manifest", "--sign", self.folder / "key.pem", *words, **more)
 
-    def drill(self, *words):
-        return self.run("backup", "drill", *CONFIRM, *words)
+    def drill(self, *words, **more):
+        return self.run("backup", "drill", *CONFIRM, *words, **more)
 
     def open_operations(self):
         return self.run("operation", "list", "-o", "name").out.split()
