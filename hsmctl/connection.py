@@ -373,14 +373,12 @@ class Connection:
         """
         from hsmctl.host.login_check import LockedUserCheck
         from hsmctl.token.io.agent_tokens import Tokens
+        from hsmctl.token.rules.library_setup import LibrarySetup
 
         refusal_gate = self.login_gate(self.breaker)
         user_check = LockedUserCheck(lambda: self.console, refusal_gate, self.clock)
 
         def gate(replica: Replica, login: Login, deadline: float) -> AbstractContextManager[None]:
-            if replica.is_single_hsm or not (replica.cluster_id or replica.expected_cluster):
-                return refusal_gate(replica, login, deadline)
-            self.libraries.check(replica, deadline)
             if has_client_host(self.context):
                 return user_check.gate(replica, login, deadline)
             return refusal_gate(replica, login, deadline)
@@ -388,7 +386,11 @@ class Connection:
         def remote(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
             return self.hosts.remote(name, deadline)
 
-        def locate(replica: Replica, deadline: float) -> Replica:
+        def locate(replica: Replica, deadline: float) -> LibrarySetup:
+            if replica.is_single_hsm or not (replica.cluster_id or replica.expected_cluster):
+                return LibrarySetup(replica=replica)
+            if not replica.is_implied:
+                return self.libraries.check(replica, deadline)
             _ = self.hosts  # made now, so that both threads use the same connections
             user_check.read_ahead(replica.cluster_id)
             return self.libraries.locate(replica, deadline)

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, ReadExactly, Write, read_frame, write_frame
-from hsmctl.agent.inventory import Listing, Module, ModuleSession, TokenOperation
+from hsmctl.agent.inventory import Listing, Module, ModuleSession, Slot, TokenOperation
 
 Authenticate = Callable[[str, str, Mapping[str, Any]], tuple[int, str]]
 """Converts user, password and requested token to the slot and PIN to use; raises Refused."""
@@ -82,6 +82,8 @@ class Conversation:
             raise Refused("", f"{op} before hello")
         elif op == "ping":
             yield {}
+        elif op == "slots" and self.authenticate is None:
+            yield {"slots": [(slot.slot_id, slot.label, slot.serial) for slot in self._initialized_slots()]}
         elif op == "login":
             yield self._login(args)
         elif self._session is None:
@@ -130,15 +132,18 @@ class Conversation:
 
     def _choose_token(self, user: str, password: str, token: Mapping[str, Any]) -> tuple[int, str]:
         """The one initialized token that matches, and the PIN: `user:password` for CloudHSM, or the password alone."""
-        with self.lock:
-            every = [slot for slot in self.module.slots() if slot.initialized]
+        every = self._initialized_slots()
         slots = [slot for slot in every if slot.fits(token)]
         if len(slots) != 1:
             wanted = ", ".join(f"{name} {value}" for name, value in token.items()) or "any name"
-            has = ", ".join(f"{slot.label} (serial {slot.serial})" for slot in every[:8]) or "none"
+            has = ", ".join(f"{slot.label} (serial {slot.serial}, slot {slot.slot_id})" for slot in every[:8]) or "none"
             why = f"{len(slots) or 'no'} initialized tokens match {wanted}; the library has {has}"
             raise Refused("CKR_TOKEN_NOT_PRESENT", why)
         return slots[0].slot_id, f"{user}:{password}" if user else password
+
+    def _initialized_slots(self) -> list[Slot]:
+        with self.lock:
+            return [slot for slot in self.module.slots() if slot.initialized]
 
     def _send_batches(self, batches: Iterator[list[dict[str, Any]]]) -> Iterator[Mapping[str, object]]:
         """Send a listing in batches, then the total. The lock is free while a batch is sent."""

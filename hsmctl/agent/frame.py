@@ -16,6 +16,8 @@ LOGIN_LIMIT = 4 * 1024
 """Maximum bytes of a frame before the login; limits the memory that an unknown client can use."""
 LIMIT = 8 * 1024 * 1024
 """Maximum bytes of a frame after the login."""
+PRIVATE_CONFIGURATION = "HSMCTL_PRIVATE_CONFIGURATION"
+"""The environment variable with a configuration that CloudHSM's library is to read instead of the host's."""
 PARAMETERS = "PKCS11_INIT_PARAMETERS"
 """The environment variable in which a local agent gets the parameters of C_Initialize, before the first frame."""
 

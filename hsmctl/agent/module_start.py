@@ -9,12 +9,20 @@ from __future__ import annotations
 import fcntl
 import os
 import sys
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.conversation import Conversation, serve
-from hsmctl.agent.frame import LOGIN_LIMIT, Malformed, ReadExactly, Write, read_frame, write_frame
+from hsmctl.agent.frame import (
+    LOGIN_LIMIT,
+    PRIVATE_CONFIGURATION,
+    Malformed,
+    ReadExactly,
+    Write,
+    read_frame,
+    write_frame,
+)
 from hsmctl.agent.inventory import Module
 
 
@@ -23,7 +31,8 @@ def answer_requests(
 ) -> None:
     """Answer requests until the input ends; if the module cannot be loaded, answer the first one with the reason."""
     try:
-        module = load()
+        with private_configuration():
+            module = load()
     except Refused as refused:
         request = read_frame(read_exactly, LOGIN_LIMIT)
         if request:
@@ -38,6 +47,28 @@ def answer_requests(
         sys.exit(f"the conversation ended: {error}")
     finally:
         module.finalize()
+
+
+@contextmanager
+def private_configuration() -> Iterator[None]:
+    """If hsmctl has sent a configuration, name a temporary file with it while CloudHSM's library is initialized.
+
+    Raises:
+        Refused: The file cannot be written.
+    """
+    text = os.environ.pop(PRIVATE_CONFIGURATION, "")
+    with ExitStack() as stack:
+        if text:
+            import tempfile  # slow to import
+
+            try:
+                file = stack.enter_context(tempfile.NamedTemporaryFile("w", prefix="hsmctl-", suffix=".cfg"))
+                file.write(text)
+                file.flush()
+            except OSError as error:
+                raise Refused("", f"cannot write a temporary configuration for the library: {error}") from error
+            os.environ["CLOUDHSM_CONFIG_FILENAME"] = file.name
+        yield
 
 
 def reserve_output() -> Write:

@@ -1,4 +1,4 @@
-"""The agent on a client host, where hsmctl is not installed and no file is written.
+"""The agent on a client host, where hsmctl is not installed and no file stays behind.
 
 Standard input carries one line of JSON that describes what follows, then the agent's source code, then frames. Python
 3.9 and the standard library are enough to list, read and prove keys; the other operations need python-pkcs11.

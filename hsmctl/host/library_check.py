@@ -5,6 +5,7 @@ PKCS#11 does not tell which cluster has answered, so the library's configuration
 
 from __future__ import annotations
 
+import json
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -13,11 +14,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
-from hsmctl.base.settings.hints import NAME, NUMBER, PASSWORD_SOURCE, USER, set_token
 from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
@@ -27,11 +28,13 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import not_served, serving
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, parse_address
 from hsmctl.token.replicas import NoLibrary, entry_replica
+from hsmctl.token.rules.library_setup import LibrarySetup
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import time_share
 
 if TYPE_CHECKING:
     from hsmctl.aws.account import Account
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.host.io.client_hosts import HostConnections
 
 _logger = logging.getLogger(__name__)
@@ -52,6 +55,7 @@ _VALID_SECONDS = 10.0
 _ASK_SECONDS = 15.0
 """Time limit for asking which cluster an entry without `cluster` serves."""
 _NO_FILE = "run configure-pkcs11 there, or check config_folder of this client"
+_NO_LIBRARY = "install AWS's package cloudhsm-pkcs11 there, or correct the token's module"
 
 
 class _OtherCluster(Unreachable):
@@ -68,6 +72,8 @@ class _Installation(NamedTuple):
     """Why there is no configuration."""
     trusted_ca: str
     cli_configuration: str
+    text: str = ""
+    """The library's configuration as it is written."""
 
 
 class LibraryCheck:
@@ -86,25 +92,28 @@ class LibraryCheck:
         self._account = account
         self._host_names = host_names
         self._clock = clock
-        self._valid_until: dict[tuple[str, str], float] = {}
+        self._passed: dict[tuple[str, str], tuple[float, LibrarySetup]] = {}
         self._chosen_hosts: dict[str, str] = {}
 
-    def check(self, replica: Replica, deadline: float) -> None:
-        """Refuse a token whose library is not configured for its cluster.
+    def check(self, replica: Replica, deadline: float) -> LibrarySetup:
+        """How the library of a token is configured for its cluster.
 
         Raises:
             Unreachable: the library does not serve the cluster; another token may serve it.
         """
-        if self._has_passed(replica):
-            return
+        if setup := self._recently_passed(replica):
+            return setup
         host, module = _host_and_module(replica)
         installation = self._read(replica, deadline)
+        cluster = None
         if installation.configuration is not None:
-            self._check_configuration(replica, installation, installation.configuration, deadline)
+            cluster = self._check_configuration(replica, installation, installation.configuration, deadline)
         elif is_cloudhsm_library(module.path):  # another library, such as a proxy, needs no such file
+            if not installation.has_library and "/" in module.path:
+                raise Unreachable(f"cannot load {module.path}", f"{host} has no such file", _NO_LIBRARY)
             what = f"cannot tell which cluster the library on {host} serves"
             raise Unreachable(what, installation.why_unread, _NO_FILE)
-        self._note_passed(replica)
+        return self._note_passed(replica, installation, cluster)
 
     def may_serve(self, replica: Replica) -> bool:
         """False if the library is known not to be configured for the expected cluster; a login names other faults."""
@@ -114,7 +123,7 @@ class LibraryCheck:
             return not isinstance(error, _OtherCluster)
         return True
 
-    def locate(self, token: Replica, deadline: float) -> Replica:
+    def locate(self, token: Replica, deadline: float) -> LibrarySetup:
         """An implied token with the address of the first library that serves its cluster; the last one comes first.
 
         Raises:
@@ -130,39 +139,44 @@ class LibraryCheck:
             replica = replace(token, address=self._library_address(host))
             seconds = time_share(deadline, self._clock, len(hosts) - index - 1)
             try:
-                self._check_implied(replica, self._clock.monotonic() + seconds)
+                setup = self._check_implied(replica, self._clock.monotonic() + seconds)
             except (Unreachable, Conflict) as error:
                 errors.append(error)
             else:
                 self._chosen_hosts[cluster_id] = host
-                return replica
+                return setup
         raise _joined_error(cluster_id, errors)
 
     def _library_address(self, host: str) -> str:
         module = library_beside(next(entry.cli for entry in self._context.clients if entry.name == host))
         return entry_replica(TokenEntry(name=host, module=module, host="" if host == LOCAL else host)).address
 
-    def _check_implied(self, replica: Replica, deadline: float) -> None:
-        if self._has_passed(replica):
-            return
+    def _check_implied(self, replica: Replica, deadline: float) -> LibrarySetup:
+        if setup := self._recently_passed(replica):
+            return setup
         cluster_id = replica.cluster_id
         installation = self._read(replica, deadline)
         try:
             configuration = _usable_configuration(replica, installation)
-            self._check_configuration(replica, installation, configuration, deadline)
+            cluster = self._check_configuration(replica, installation, configuration, deadline)
         except (NoLibrary, _OtherCluster) as error:
             if installation.cli_configuration:
                 title = f"the configuration of cloudhsm-cli on {installation.host}"
                 cli_configuration = parse_configuration(title, installation.cli_configuration)
                 self._check_configuration(replica, installation, cli_configuration, deadline)
             raise NoLibrary(f"no PKCS#11 library for {cluster_id}", error.why, error.hint) from error
-        self._note_passed(replica)
+        return self._note_passed(replica, installation, cluster)
 
-    def _has_passed(self, replica: Replica) -> bool:
-        return self._valid_until.get((replica.address, _cluster_id(replica)), float("-inf")) >= self._clock.monotonic()
+    def _recently_passed(self, replica: Replica) -> LibrarySetup | None:
+        valid_until, setup = self._passed.get((replica.address, _cluster_id(replica)), (0.0, None))
+        if setup is None or valid_until < self._clock.monotonic():
+            return None
+        return replace(setup, replica=replica)
 
-    def _note_passed(self, replica: Replica) -> None:
-        self._valid_until[replica.address, _cluster_id(replica)] = self._clock.monotonic() + _VALID_SECONDS
+    def _note_passed(self, replica: Replica, installation: _Installation, cluster: Cluster | None) -> LibrarySetup:
+        setup = _setup(replica, installation, cluster)
+        self._passed[replica.address, _cluster_id(replica)] = (self._clock.monotonic() + _VALID_SECONDS, setup)
+        return setup
 
     def _read(self, replica: Replica, deadline: float) -> _Installation:
         host, module = _host_and_module(replica)
@@ -184,11 +198,12 @@ class LibraryCheck:
             entry = configuration.of(_cluster_id(replica))
             if entry is None or entry.ca_file != f"{folder}/customerCA.crt":
                 trusted_ca = read_trusted_ca(HostFiles(machine, self._clock), configuration, _cluster_id(replica))
-        return _Installation(host, bool(installed), configuration, "", trusted_ca, cli_configuration)
+        return _Installation(host, bool(installed), configuration, "", trusted_ca, cli_configuration, text)
 
     def _check_configuration(
         self, replica: Replica, installation: _Installation, configuration: ClientConfiguration, deadline: float
-    ) -> None:
+    ) -> Cluster | None:
+        """The cluster, if AWS has described it."""
         cluster_id = _cluster_id(replica)
         has_entry = any(entry.name == replica.name for entry in self._context.tokens)
         library = f"token {replica.name}" if has_entry else installation.host
@@ -196,7 +211,7 @@ class LibraryCheck:
         names_cluster = has_entry and bool(replica.cluster_id)
         if names_cluster and configuration.of(cluster_id) is not None and not names_aws(self._context):
             _logger.info("the addresses of %s were not checked, because the context names no AWS account", library)
-            return
+            return None
         try:
             cluster, clusters = within(
                 lambda: self._account().with_neighbors(cluster_id),
@@ -212,12 +227,32 @@ class LibraryCheck:
                 raise
             # Keys must stay usable while AWS's API is not.
             _logger.warning("cannot check that %s serves %s: %s", library, cluster_id, error)
-            return
+            return None
         verdict = serving(configuration, cluster, clusters)
         if not verdict.serves:
             refusal = not_served(cluster, [(installation.host, verdict)])
             raise _OtherCluster(what, refusal.why, refusal.hint)
         check_trusted_ca(installation.host, installation.trusted_ca, cluster)
+        return cluster
+
+
+def _setup(replica: Replica, installation: _Installation, cluster: Cluster | None) -> LibrarySetup:
+    """What a configuration that has passed means for the token. Another library may not read it."""
+    configuration = installation.configuration
+    entry = configuration.of(_cluster_id(replica)) if configuration else None
+    if configuration is None or entry is None or not is_cloudhsm_library(_host_and_module(replica)[1].path):
+        return LibrarySetup(replica=replica)
+    private_configuration = ""
+    if len(configuration.clusters) > 1:
+        document = json_document(installation.text)
+        own_entry = document["clusters"][configuration.clusters.index(entry)]
+        private_configuration = json.dumps({**document, "clusters": [own_entry]})
+    return LibrarySetup(
+        replica=replica,
+        private_configuration=private_configuration,
+        checks_availability=entry.availability_check,
+        hsms=cluster.member_count if cluster else None,
+    )
 
 
 def _cluster_id(replica: Replica) -> str:
@@ -234,10 +269,10 @@ def _host_and_module(replica: Replica) -> tuple[str, ModuleAddress]:
 
 
 def _usable_configuration(replica: Replica, installation: _Installation) -> ClientConfiguration:
-    """The configuration of an installed library with one slot.
+    """The configuration of an installed library.
 
     Raises:
-        NoLibrary: there is none. UNCONFIRMED: how the slots of several clusters can be told apart.
+        NoLibrary: there is none.
     """
     host, module = _host_and_module(replica)
     if not installation.has_library:
@@ -246,18 +281,6 @@ def _usable_configuration(replica: Replica, installation: _Installation) -> Clie
         raise NoLibrary(host, f"{host} has no {module.path}", fix)
     if installation.configuration is None:
         raise NoLibrary(host, f"its configuration on {host} cannot be read ({installation.why_unread})", _NO_FILE)
-    if len(installation.configuration.clusters) > 1:
-        why = f"the library on {host} has several clusters, and PKCS#11 does not tell which slot is this one's"
-        settings = {
-            "module": module.path,
-            "slot": NUMBER,
-            "cluster": replica.cluster_id,
-            "user": USER,
-            "password": PASSWORD_SOURCE,
-        }
-        if host != LOCAL:
-            settings["host"] = host
-        raise NoLibrary(host, why, "add a token with its slot: " + set_token(NAME, **settings))
     return installation.configuration
 
 

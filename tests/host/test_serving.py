@@ -22,6 +22,7 @@ from hsmctl.host.library_check import LibraryCheck
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.serving import NotServed, serving
 from hsmctl.token.replicas import NoLibrary, cluster_tokens
+from hsmctl.token.rules.library_setup import LibrarySetup
 from hsmctl.token.rules.replica import Replica
 
 COPY = "cluster-copy2345677"
@@ -217,7 +218,10 @@ def test_the_file_in_the_environment_of_the_token_is_the_one_that_counts(tmp_pat
 
 
 def test_only_the_library_of_cloudhsm_needs_a_configuration(tmp_path) -> None:
-    assert "No such file" in Library(tmp_path).refusal()
+    installed = tmp_path / "libcloudhsm_pkcs11.so"
+    assert Library(tmp_path, module=str(installed)).refusal() == "local has no such file"
+    installed.touch()
+    assert "No such file" in Library(tmp_path, module=str(installed)).refusal()
     assert Library(tmp_path, module="/usr/lib/p11-kit-client.so").refusal() == ""
 
 
@@ -258,22 +262,32 @@ def client_with(folder, name: str, *addresses: str, library: bool = True) -> Cli
     return ClientEntry(name=name, exec=("env",), cli=f"{prefix}/bin/cloudhsm-cli", config_folder=str(prefix))
 
 
-def located(*clients: ClientEntry, account=lambda: two_clusters().hsmctl().account) -> Replica:
+def located(*clients: ClientEntry, account=lambda: two_clusters().hsmctl().account) -> LibrarySetup:
     commands = {client.name: client.exec for client in clients}
     hosts = HostConnections({}, commands=commands)
     check = LibraryCheck(Context(clients=clients), lambda: hosts, account, lambda _: [*commands], SkippingClock())
     return check.locate(Replica.implied(CLUSTER), time.monotonic() + 120)
 
 
-def test_the_implied_token_is_on_the_first_host_whose_library_serves_only_its_cluster(tmp_path) -> None:
-    token = located(
+def test_the_implied_token_is_on_the_first_host_whose_library_serves_its_cluster(tmp_path) -> None:
+    setup = located(
         ClientEntry(name="down", exec=("false",)),
         client_with(tmp_path, "copy", OF_COPY),
-        client_with(tmp_path, "both", OWN, OF_COPY),
         client_with(tmp_path, "cli", OWN, library=False),
         client_with(tmp_path, "own", OWN),
     )
-    assert token.address == f"ssh:own:{tmp_path}/own/lib/libcloudhsm_pkcs11.so"
+    assert setup.replica.address == f"ssh:own:{tmp_path}/own/lib/libcloudhsm_pkcs11.so"
+    assert setup.private_configuration == ""
+    assert setup.checks_availability
+    assert setup.hsms == 3
+
+
+def test_a_library_with_several_clusters_gets_a_configuration_with_one(tmp_path) -> None:
+    client = client_with(tmp_path, "both", OWN, OF_COPY)
+    file = tmp_path / "both" / "cloudhsm-pkcs11.cfg"
+    own, other = json.loads(file.read_text())["clusters"]
+    file.write_text(json.dumps({"clusters": [other, own], "logging": {"log_level": "info"}}))
+    assert json.loads(located(client).private_configuration) == {"clusters": [own], "logging": {"log_level": "info"}}
 
 
 def test_the_package_is_to_be_installed_on_a_host_of_the_cluster(tmp_path) -> None:

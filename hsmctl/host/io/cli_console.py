@@ -169,8 +169,10 @@ class CliConsole:
             PinRefused: the cluster refused the password.
         """
         self._check_user(login, role, factor)
+        entry = self._configuration.of(self._cluster_id)
+        checks_availability = role is Role.CRYPTO_USER and entry is not None and entry.availability_check
         with self._conversation() as conversation:
-            session = CliSession(conversation, self._files, login.user)
+            session = CliSession(conversation, self._files, login.user, checks_availability=checks_availability)
             self._log_in(session, login, self.host, role, factor)
             try:
                 yield session

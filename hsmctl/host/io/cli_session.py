@@ -12,12 +12,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, TimedOut, UsageError
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import counted_of
 from hsmctl.host.approval import Approval, SigningKey
 from hsmctl.host.io import cli_answers as read
+from hsmctl.host.io.cli_answers import CliAnswer
 from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, CliDialog, Reply
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM
@@ -25,8 +26,9 @@ from hsmctl.host.rules.cli_word import cli_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import OFF, QuorumToken, QuorumTopic, token_digest
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import Role
+from hsmctl.host.rules.user import HsmInfo, Role
 from hsmctl.token.login import Login
+from hsmctl.token.rules.key_availability import NEEDED_HSMS, one_hsm_fix, waiting_for, with_likely_cause
 
 _PAGE = 1000
 """Keys on one page. The maximum of cloudhsm-cli is not documented (UNCONFIRMED; others use 1000)."""
@@ -37,10 +39,21 @@ _OPTION = re.compile(r"--[a-z-]+")
 class CliSession:
     """A logged-in session."""
 
-    def __init__(self, conversation: CliDialog, files: HostFiles, user: str) -> None:
+    def __init__(
+        self, conversation: CliDialog, files: HostFiles, user: str, *, checks_availability: bool = False
+    ) -> None:
+        """`checks_availability` is whether the key availability check applies to this user."""
         self._conversation = conversation
         self._files = files
         self._user = user
+        self._checks_availability = checks_availability
+        self._connected_hsms: int | None = None
+
+    def hsms(self) -> tuple[HsmInfo, ...]:
+        """The HSMs that this session is connected to."""
+        hsms = read.hsms(self._conversation.ask("cluster hsm-info"))
+        self._connected_hsms = len(hsms)
+        return hsms
 
     def log_in(self, login: Login, role: Role, factor: SigningKey | None, cluster_id: str = "") -> None:
         """Log in with the password, and with the MFA key if there is one; by default to the session's cluster."""
@@ -154,7 +167,7 @@ class CliSession:
         """
         words = _key_list_command(only or {}, verbose=verbose)
         pages = read.KeyPages()
-        token = pages.take(self._conversation.ask(words))
+        token = pages.take(self._ask_about_keys(words))
         while token is not None:
             PROGRESS.debug("listed %s", counted_of(len(pages.entries), pages.total, "key"))
             token = pages.take(self._conversation.ask(f"{words} --starting-token {token}"))
@@ -163,38 +176,38 @@ class CliSession:
     def reference_pem(self, reference: str, encoding: str = "reference-pem") -> str:
         """The file by which OpenSSL's engine and provider find a private key. It does not contain the key."""
         path = self._files.fresh()
-        self._conversation.ask(f"key generate-file --encoding {encoding} --path {path} {_key_option(reference)}")
+        self._ask_about_keys(f"key generate-file --encoding {encoding} --path {path} {_key_option(reference)}")
         return self._files.read(path)
 
     def generate_key(self, words: Sequence[str]) -> None:
         """Generate a key or pair; `words` are those after `key`."""
-        self._conversation.ask(f"key {_arguments(words)}")
+        self._ask_about_keys(f"key {_arguments(words)}")
 
     def unwrap_key(self, words: Sequence[str], reference: str, wrapped: bytes) -> None:
         """Unwrap a key with the key of this reference; `words` are those after `key unwrap`."""
         path = self._files.put(wrapped)
-        self._conversation.ask(f"key unwrap {_arguments(words)} --data-path {path} {_key_option(reference)}")
+        self._ask_about_keys(f"key unwrap {_arguments(words)} --data-path {path} {_key_option(reference)}")
 
     def sign(self, words: Sequence[str], reference: str, data: bytes, approval: Approval | None) -> bytes:
         """Sign data; `words` are those after `crypto sign`. An ECDSA signature is raw."""
         command = f"crypto sign {_arguments(words)} --data-path {self._files.put(data)}"
         command += f" --key-filter key-reference={cli_word(reference)}{self._approval_option(approval)}"
-        return read.signature(self._conversation.ask(command))
+        return read.signature(self._ask_about_keys(command))
 
     def set_attribute(self, reference: str, name: str, value: str, approval: Approval | None = None) -> None:
         """Set an attribute on every connected HSM, with name and value as cloudhsm-cli writes them: `true`, `0x0a`."""
         words = f"key set-attribute {_key_option(reference)} --name {cli_word(name)} --value {cli_word(value)}"
-        self._conversation.ask(words + self._approval_option(approval))
+        self._ask_about_keys(words + self._approval_option(approval))
 
     def share_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         """Share the key with another crypto user. Repeating it repairs HSMs that missed it."""
         words = f"key share {_key_option(reference)} --username {cli_word(user)} --role crypto-user"
-        self._conversation.ask(words + self._approval_option(approval))
+        self._ask_about_keys(words + self._approval_option(approval))
 
     def unshare_key(self, reference: str, user: str, approval: Approval | None = None) -> None:
         """Stop sharing the key with a user."""
         words = f"key unshare {_key_option(reference)} --username {cli_word(user)} --role crypto-user"
-        self._conversation.ask(words + self._approval_option(approval))
+        self._ask_about_keys(words + self._approval_option(approval))
 
     def replicate_user(self, name: str, source: str, clone: str) -> None:
         """Copy a crypto user with its password to a clone. An admin must be logged in to both clusters."""
@@ -205,6 +218,24 @@ class CliSession:
     def replicate_key(self, reference: str, source: str, clone: str) -> None:
         """Copy a key to a clone. Its owner or an admin must be logged in to both clusters."""
         self._conversation.ask(f"key replicate {_key_option(reference)} {_cluster_options(source, clone)}")
+
+    def _ask_about_keys(self, line: str) -> CliAnswer:
+        """Run a command that the key availability check may hold up; refuse at once what it would refuse late.
+
+        Raises:
+            Conflict: the session has one HSM.
+        """
+        if not self._checks_availability:
+            return self._conversation.ask(line)
+        what = line.partition(" --")[0]
+        if (self._connected_hsms or len(self.hsms())) < NEEDED_HSMS:
+            why = "cloudhsm-cli is connected to one HSM, and its key availability check needs two HSMs"
+            raise Conflict(what, why, one_hsm_fix("cli"))
+        PROGRESS.debug(waiting_for(f"waiting for cloudhsm-cli {what}"))
+        try:
+            return self._conversation.ask(line)
+        except TimedOut as error:
+            raise with_likely_cause(error) from error
 
     def _generate_token(self, service: str, reference: str = "") -> str:
         """Create a token and return the path of its file."""

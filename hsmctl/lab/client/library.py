@@ -6,6 +6,7 @@ on every HSM. It tells neither which HSM answers nor how many keys other users h
 
 from __future__ import annotations
 
+import hashlib
 import os
 import sys
 from collections.abc import Iterator, Mapping
@@ -15,7 +16,7 @@ from typing import Any
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.frame import LIMIT, PROTOCOL, Malformed, read_frame, write_frame
-from hsmctl.agent.module_start import reserve_output
+from hsmctl.agent.module_start import private_configuration, reserve_output
 from hsmctl.agent.remote import limit_lifetime, live_until_deadline
 from hsmctl.lab.client.answer import SetupError
 from hsmctl.lab.client.configuration_file import Installation, read, select_cluster
@@ -33,8 +34,7 @@ def stand_in(root: Path, header: Mapping[str, Any]) -> None:
     os.environ.update(header["environment"])
     read_exactly = sys.stdin.buffer.read
     read_exactly(sum(size for _, size in header["sources"]))
-    configuration = os.environ.get("CLOUDHSM_CONFIG_FILENAME") or Installation(root).configuration("pkcs11")
-    library = _Library(Path(configuration), header["version"])
+    library = _Library(Installation(root), header["version"])
     write = reserve_output()
     with suppress(Malformed, BrokenPipeError):
         while (request := read_frame(read_exactly, LIMIT)) is not None:
@@ -49,8 +49,8 @@ def stand_in(root: Path, header: Mapping[str, Any]) -> None:
 class _Library:
     """The clusters of a configuration file by slot, and the HSM that answers after the login."""
 
-    def __init__(self, configuration: Path, version: str) -> None:
-        self._configuration = configuration
+    def __init__(self, installation: Installation, version: str) -> None:
+        self._installation = installation
         self._version = version
         self._slots: dict[int, ClusterConnections] = {}
         self._hsm: HsmConnection | None = None
@@ -59,8 +59,11 @@ class _Library:
         """The replies to one request; raises Refused."""
         try:
             if request["op"] == "hello":
-                self._initialize()
+                with private_configuration():
+                    self._initialize()
                 yield {"ok": {"protocol": PROTOCOL, "version": self._version, "hsm_id": None}}
+            elif request["op"] == "slots":
+                yield {"ok": {"slots": [(slot, _LABEL, _serial(cluster)) for slot, cluster in self._slots.items()]}}
             elif request["op"] == "login":
                 yield {"ok": self._log_in(request["args"])}
             elif self._hsm is None:
@@ -75,8 +78,9 @@ class _Library:
             raise Refused("CKR_DEVICE_ERROR", "HSM is disconnected") from error
 
     def _initialize(self) -> None:
+        configuration = os.environ.get("CLOUDHSM_CONFIG_FILENAME") or self._installation.configuration("pkcs11")
         try:
-            for slot, entry in enumerate(read(self._configuration)["clusters"], _FIRST_SLOT):
+            for slot, entry in enumerate(read(Path(configuration))["clusters"], _FIRST_SLOT):
                 cluster = select_cluster({"clusters": [entry]}, "")
                 self._slots[slot] = ClusterConnections(cluster, HsmConnection, _CONNECT_SECONDS)
         except SetupError as error:
@@ -90,7 +94,7 @@ class _Library:
         if wanted.get("label", _LABEL) != _LABEL:
             slots = []
         if len(slots) != 1:
-            labels = ", ".join(_LABEL for _ in self._slots)
+            labels = ", ".join(f"{_LABEL} (slot {slot})" for slot in self._slots)
             why = f"{len(slots) or 'no'} initialized tokens match; the library has {labels}"
             raise Refused("CKR_TOKEN_NOT_PRESENT", why)
         user = args["user"]
@@ -104,3 +108,8 @@ class _Library:
                 hsm.ask("login", user=user, password=password)
         self._hsm = first_hsm
         return token
+
+
+def _serial(connections: ClusterConnections) -> str:
+    """The serial number of a slot. UNCONFIRMED: that it differs between clusters."""
+    return hashlib.sha256(repr(connections.cluster.addresses).encode()).hexdigest()[:16]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from urllib.parse import unquote
 
 from hsmctl.base.errors import UsageError
@@ -65,6 +65,19 @@ def parse_address(address: str) -> TokenAddress:
     except (KeyError, ValueError) as error:
         raise UsageError(f"invalid token address: {address}", f"cannot read {error}", _HINT) from error
     raise UsageError(f"invalid token address: {address}", "it must begin with module:, ssh: or tls:", _HINT)
+
+
+def with_variable(address: TokenAddress, name: str, value: str) -> TokenAddress:
+    """The address with one more environment variable for its library."""
+    if isinstance(address, RemoteAddress):
+        return replace(address, module=_module_with(address.module, name, value))
+    if isinstance(address, ModuleAddress):
+        return _module_with(address, name, value)
+    return address
+
+
+def _module_with(module: ModuleAddress, name: str, value: str) -> ModuleAddress:
+    return replace(module, environment={**module.environment, name: value})
 
 
 _HINT = "module:/usr/lib/softhsm/libsofthsm2.so?token=LABEL"

@@ -9,25 +9,35 @@ from __future__ import annotations
 import logging
 import ssl
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from hsmctl import __version__
-from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, read_frame, write_frame
+from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PRIVATE_CONFIGURATION, PROTOCOL, Malformed, read_frame, write_frame
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, DeviceError, PinRefused, Unreachable, UsageError, reason
+from hsmctl.base.errors import Conflict, DeviceError, PinRefused, TimedOut, Unreachable, UsageError, reason
+from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Secret, redact
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.text_format import printable
-from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, TokenAddress, parse_address
+from hsmctl.token.io.address import (
+    ModuleAddress,
+    NodeAddress,
+    RemoteAddress,
+    TokenAddress,
+    parse_address,
+    with_variable,
+)
 from hsmctl.token.io.agent_channel import AGENT, Channel, open_module, open_node
 from hsmctl.token.io.agent_requests import TokenObjects, TokenSpeed, TokenUses, parse_keys
 from hsmctl.token.login import Login
 from hsmctl.token.rules.agent_host import install_packages_command
-from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeySpec
+from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeySpec, ObjectClass
+from hsmctl.token.rules.key_availability import NEEDED_HSMS, one_hsm_fix, waiting_for, with_likely_cause
+from hsmctl.token.rules.library_setup import LibrarySetup, SlotInfo, check_named_slot, only_slot
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.rules.return_values import RETRIED
 from hsmctl.token.rules.token_errors import Library, library_lines, library_of, token_error
@@ -45,6 +55,10 @@ def _no_gate(*_: object) -> AbstractContextManager[None]:
     return nullcontext()
 
 
+def _as_named(replica: Replica, _deadline: float) -> LibrarySetup:
+    return LibrarySetup(replica=replica)
+
+
 class Tokens:
     """Opens tokens by address: `module:` in a child process, `ssh:` on a client host, `tls:` for a lab HSM."""
 
@@ -56,7 +70,7 @@ class Tokens:
         *,
         gate: LoginGate = _no_gate,
         hosts: Hosts | None = None,
-        locate: Callable[[Replica, float], Replica] | None = None,
+        locate: Callable[[Replica, float], LibrarySetup] = _as_named,
         python_of: Callable[[str], str] = lambda _host: "",
         command: tuple[str, ...] = AGENT,
         grace: float = 2.0,
@@ -69,7 +83,7 @@ class Tokens:
             authority: the PEM file of the CA, or what finds it by a cluster's id; `tls:` trusts only this.
             gate: a context around each login; the HSM is connected by then: an unreachable one blocks no login.
             hosts: connects to client hosts; None if there are none.
-            locate: gives an implied token the address of its library, before a deadline.
+            locate: finds the library of a cluster's token and checks that it serves the cluster, before a deadline.
             python_of: the Python that the settings of a client host name, or an empty text.
             command: starts an agent; module and lock file are appended.
             grace: seconds that an agent has to finish its last call before it is killed.
@@ -94,32 +108,56 @@ class Tokens:
             Unreachable: nobody answered in time, or it is not the HSM it should be.
             Denied: the login was refused; it is not tried again.
         """
-        if replica.is_implied and self._locate:
-            replica = self._locate(replica, deadline)
-        address = parse_address(replica.address)
-        with _errors_translated(replica.name):
-            channel = self._channel(address, replica.cluster_id, deadline)
-        try:
-            token = Token(replica, login.user, channel, deadline, self._clock)
-            token.exchange_versions()
-            with self._gate(replica, login, deadline):
-                self._log_in(token, login, replica, address)
+        setup = self._locate(replica, deadline)
+        address = parse_address(setup.replica.address)
+        with ExitStack() as stack:
+            if setup.private_configuration:
+                token, wanted = self._start_for_one_cluster(setup, address, login, deadline, stack)
+            else:
+                token = stack.enter_context(self._started(setup, address, login, deadline))
+                wanted = _requested_token(address)
+            with self._gate(setup.replica, login, deadline):
+                self._log_in(token, login, setup.replica, wanted)
             yield token
-        finally:
-            channel.close()
 
-    def _log_in(self, token: Token, login: Login, replica: Replica, address: TokenAddress) -> None:
+    @contextmanager
+    def _started(self, setup: LibrarySetup, address: TokenAddress, login: Login, deadline: float) -> Iterator[Token]:
+        """A conversation before its login."""
+        with _errors_translated(setup.replica.name):
+            channel = self._channel(address, setup.replica.cluster_id, deadline)
+        with closing(channel):
+            token = Token(setup, login.user, channel, deadline, self._clock)
+            token.exchange_versions()
+            yield token
+
+    def _start_for_one_cluster(
+        self, setup: LibrarySetup, address: TokenAddress, login: Login, deadline: float, stack: ExitStack
+    ) -> tuple[Token, Mapping[str, str | int]]:
+        """Start a library that has several clusters with only the wanted one; returns which token to log in to."""
+        wanted = _requested_token(address)
+        host_slots: Sequence[SlotInfo] = ()
+        if "slot" in wanted:
+            with self._started(setup, address, login, deadline) as with_all_clusters:
+                host_slots = with_all_clusters.slots()
+        private_address = with_variable(address, PRIVATE_CONFIGURATION, setup.private_configuration)
+        token = stack.enter_context(self._started(setup, private_address, login, deadline))
+        own_slot = only_slot(setup.replica, token.slots())
+        if "slot" in wanted:
+            check_named_slot(setup.replica, int(wanted["slot"]), own_slot, host_slots)
+        return token, {**wanted, "slot": own_slot.slot_id}
+
+    def _log_in(self, token: Token, login: Login, replica: Replica, wanted: Mapping[str, str | int]) -> None:
         """Log in with the PIN `user:password` of CloudHSM.
 
         SoftHSM has no users and no limit of attempts. Unless it stands in for a cluster, the password alone is tried
         too, so that a user in the configuration does no harm.
         """
         try:
-            token.log_in(login.user, login.password, _requested_token(address))
+            token.log_in(login.user, login.password, wanted)
         except PinRefused:
             if not login.user or library_of(replica) is not Library.SOFTHSM:
                 raise
-            token.log_in("", login.password, _requested_token(address))
+            token.log_in("", login.password, wanted)
 
     def _channel(self, address: TokenAddress, cluster_id: str, deadline: float) -> Channel:
         """Open the byte channel to the agent."""
@@ -149,9 +187,10 @@ def _requested_token(address: TokenAddress) -> Mapping[str, str | int]:
 class Token:
     """An open, logged-in conversation with one PKCS#11 token or HSM; not shared between threads."""
 
-    def __init__(self, replica: Replica, user: str, channel: Channel, deadline: float, clock: Clock) -> None:
-        self._replica = replica
-        self._name = replica.name
+    def __init__(self, setup: LibrarySetup, user: str, channel: Channel, deadline: float, clock: Clock) -> None:
+        self._setup = setup
+        self._replica = setup.replica
+        self._name = setup.replica.name
         self._user = user
         self._channel = channel
         self._deadline = deadline
@@ -180,6 +219,10 @@ class Token:
                     f"{answer['hsm_id']} responded instead",
                     Command("hsm list", cluster=SAME_CLUSTER),
                 )
+
+    def slots(self) -> list[SlotInfo]:
+        """The library's slots; this needs no login."""
+        return [SlotInfo(*slot) for slot in self._request("slots", {})["slots"]]
 
     def log_in(self, user: str, password: Secret, token: Mapping[str, str | int]) -> None:
         """Log in once, without retries.
@@ -242,14 +285,15 @@ class Token:
             "extractable": spec.extractable,
             "attributes": spec.attributes,
         }
-        with self._closing_after_errors():
+        with self._availability_checked("generate", wanted), self._closing_after_errors():
             return parse_keys(next(self._replies("generate", wanted)), self._vendor)
 
     def _request(self, op: str, args: Mapping[str, object]) -> Mapping[str, Any]:
         """The single reply to a request. If the HSM is busy, requests that change nothing are repeated."""
         for pause in (*_PAUSES, None):
+            began = time.monotonic()
             try:
-                with self._closing_after_errors():
+                with self._availability_checked(op, args), self._closing_after_errors():
                     return next(self._replies(op, args))
             except Unreachable as error:
                 if op not in _CHANGING or args.get("value"):  # a derived value is not stored
@@ -258,10 +302,33 @@ class Token:
                     error.what, f"{error.why}; the change may have been made", Command("key list", cluster=SAME_CLUSTER)
                 ) from error
             except DeviceError as error:
-                if pause is None or op not in _REPEATABLE or error.ckr not in RETRIED:
+                was_busy = error.ckr in RETRIED and time.monotonic() - began < _BUSY_SECONDS
+                if pause is None or op not in _REPEATABLE or not was_busy:
                     raise
             self._clock.sleep(pause)
         raise AssertionError("the last attempt returns or raises")
+
+    @contextmanager
+    def _availability_checked(self, op: str, args: Mapping[str, Any]) -> Iterator[None]:
+        """Around a request that the key availability check may hold up: refuse at once what it would refuse late.
+
+        Raises:
+            DeviceError: The cluster has one HSM.
+        """
+        is_certificate = args.get("template", {}).get("class") == CLASS_NUMBERS[ObjectClass.CERTIFICATE]
+        if not self._setup.checks_availability or op not in _WITH_TOKEN_KEYS or is_certificate:
+            yield
+            return
+        if self._setup.hsms is not None and self._setup.hsms < NEEDED_HSMS:
+            why = "the cluster has one HSM, and the key availability check of the library needs two"
+            raise DeviceError(f"cannot create or use keys on {self._name}", why, one_hsm_fix("pkcs11"))
+        PROGRESS.debug(waiting_for("waiting for the PKCS#11 library"))
+        try:
+            yield
+        except Unreachable as error:
+            if isinstance(error, TimedOut) or isinstance(error.__cause__, TimeoutError):
+                raise with_likely_cause(error) from error
+            raise
 
     def _parse_keys(self, reply: Mapping[str, Any]) -> tuple[Key, ...]:
         """The keys in a reply."""
@@ -342,6 +409,9 @@ _HINT = Command("doctor", cluster=None)
 _REPEATABLE = frozenset({"find", "read", "wrap", "token", "use", "verify"})
 """Operations that change nothing and can be repeated."""
 _CHANGING = frozenset({"create", "unwrap", "derive", "change", "destroy"})
+_WITH_TOKEN_KEYS = frozenset({"generate", "create", "unwrap", "derive", "wrap", "use", "verify", "mac-begin"})
+_BUSY_SECONDS = 10.0
+"""A busy HSM refuses sooner. The key availability check has the same return value, and would take as long again."""
 _PAUSES = (0.1, 0.3, 0.9)
 """Seconds before a busy HSM is asked again. UNCONFIRMED: how often SDK 5 retries is not documented."""
 

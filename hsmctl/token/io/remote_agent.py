@@ -1,4 +1,4 @@
-"""A token agent on a client host. Its source code and the frames go through one SSH session; no file is written there.
+"""A token agent on a client host. Its source code and the frames go through one SSH session; nothing stays there.
 
 Apart from the names of Pythons the remote command is constant: everything else is sent through standard input.
 """

@@ -1,0 +1,78 @@
+"""How a token's library is set up on its host, and which of its slots is a cluster's.
+
+AWS does not document how the slots of several clusters are numbered or named. So the library gets a private
+configuration with only the wanted cluster, and must then have exactly one slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.text_format import printable
+from hsmctl.token.rules.replica import Replica
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LibrarySetup:
+    """A token, with what the configuration of CloudHSM's library and AWS say about it."""
+
+    replica: Replica
+    """With the address of its library."""
+    private_configuration: str = ""
+    """The library's configuration without the other clusters; empty if it has no others."""
+    checks_availability: bool = False
+    hsms: int | None = None
+    """The cluster's ACTIVE and DEGRADED HSMs; None if AWS was not asked or did not answer."""
+
+
+class SlotInfo(NamedTuple):
+    """A slot with an initialized token."""
+
+    slot_id: int
+    label: str
+    serial: str
+
+    def __str__(self) -> str:
+        return printable(f"{self.slot_id} (label {self.label}, serial {self.serial or 'none'})")
+
+
+def only_slot(replica: Replica, slots: Sequence[SlotInfo]) -> SlotInfo:
+    """The slot that the library has with the private configuration.
+
+    Raises:
+        Unreachable: it has none or several, so it has not followed that configuration.
+    """
+    if len(slots) == 1:
+        return slots[0]
+    why = f"configured for this cluster alone, the library should have one slot, but it has: {_listed(slots)}"
+    fix = "use a client host whose library has only this cluster, or run there: configure-pkcs11 remove-cluster"
+    raise Unreachable(f"cannot tell which slot is that of {_cluster_id(replica)}", why, fix)
+
+
+def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Sequence[SlotInfo]) -> None:
+    """Refuse an entry whose slot does not exist, or is known to be another cluster's.
+
+    `slots` are those of the host's own configuration. Among them, the cluster's has the label and serial number of
+    `own`, but those may be the same for all clusters, or differ from one start to the next.
+
+    Raises:
+        Unreachable: the entry is wrong.
+    """
+    what = f"cannot read {_cluster_id(replica)} through token {replica.name}"
+    fix = "remove slot from its entry, and set cluster there; hsmctl finds the slot"
+    if all(slot.slot_id != slot_id for slot in slots):
+        raise Unreachable(what, f"the library has no slot {slot_id}, only: {_listed(slots)}", fix)
+    alike = [slot for slot in slots if (slot.label, slot.serial) == (own.label, own.serial)]
+    if alike and all(slot.slot_id != slot_id for slot in alike):
+        raise Unreachable(what, f"slot {slot_id} is another cluster's; this one has {_listed(alike)}", fix)
+
+
+def _cluster_id(replica: Replica) -> str:
+    return replica.cluster_id or replica.expected_cluster
+
+
+def _listed(slots: Sequence[SlotInfo]) -> str:
+    return ", ".join(map(str, slots)) or "none"
