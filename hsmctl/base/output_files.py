@@ -234,5 +234,7 @@ def _explained(path: Path, kind: FileKind) -> Iterator[None]:
     except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
         raise kind.failure(str(path), error.strerror or str(error), f"ls -ld {folder}") from error
     except OSError as error:
+        if path == STANDARD_OUTPUT:
+            raise Unreachable("standard output", error.strerror or str(error)) from error
         hint = f"check the name, and the free space: df -h {folder}"
         raise Unreachable(f"{path} cannot be written", error.strerror or str(error), hint) from error
