@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 
 import pytest
 from support.integration.service_world import AWS_MODULE, BARE
+from support.key.missing_keys import missing, report
 from support.screens.stage import staged
 from support.token.softhsm_token import PASSWORD, USER
 from support.world import CLUSTER, HSMS
@@ -240,3 +241,10 @@ async def test_the_place_shows_a_problem_and_plans_its_repair(world) -> None:
         stage.app.session.arming.arm()
         await stage.enter("apply web --host app1")
         await stage.sees("Update web on app1", "Restart nginx")
+
+
+def test_no_plan_generates_a_key_with_the_label_of_a_missing_one(world) -> None:
+    world.as_cloudhsm()
+    report(world.history, CLUSTER, missing("lost-ec"))
+    line = "integration plan lost --server-name a.test --generate ec --self-signed --product nginx"
+    assert "label lost-ec is in use by a missing key" in world.do(line, 5).err
