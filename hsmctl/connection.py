@@ -105,10 +105,13 @@ class Connection:
         return part
 
     def use_settings(self, settings: Settings) -> None:
-        """Go on with settings that have other client hosts; what was made from the old ones is made again."""
+        """Go on with other hosts or users; what was made from the old ones is made again."""
+        outdated = ["surroundings", "libraries"]
+        if (settings.context.clients, settings.context.ssh_config) != (self.context.clients, self.context.ssh_config):
+            outdated += ["hosts", "consoles", "console", "clients"]
         self.settings = settings
         self._parts = {}
-        for name in ("surroundings", "hosts", "consoles", "console", "clients", "libraries"):
+        for name in outdated:
             vars(self).pop(name, None)
 
     def as_user(self, user: Login) -> Connection:

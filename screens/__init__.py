@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.other_contexts import OtherContexts
 
-from hsmctl.base.errors import Denied, ExitCode, UsageError
-from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.base.errors import ExitCode, UsageError
 
 if TYPE_CHECKING:
     from hsmctl.screens.app import HsmctlApp
@@ -40,6 +38,7 @@ def run(
     theme, ascii_only = _terminal()
 
     from hsmctl.screens.signals import drop_pending_output
+    from hsmctl.screens.widgets.password_window import password_asker
 
     first_screen = named_screen(words)
     opened = _opened(command, contexts, regions)
@@ -53,7 +52,7 @@ def run(
         first_screen=first_screen,
     )
     for connection in opened.connections:
-        connection.ask = password_asker(app)
+        connection.ask = password_asker(app, app.look_anew)
     app.run()
     drop_pending_output()
     if app.bug is not None:
@@ -199,32 +198,6 @@ def _app(
         start_on=start_on,
         first_screen=first_screen,
     )
-
-
-def password_asker(app: HsmctlApp) -> Callable[[Prompt], Secret]:
-    """Return a function that service threads call; it blocks until a password is entered or refused."""
-    # The window takes a new password twice, so the service's own second prompt is answered from here.
-    repeated: dict[str, Secret] = {}
-
-    def ask(prompt: Prompt) -> Secret:
-        from hsmctl.screens.widgets.password_window import PasswordWindow
-
-        if prompt in repeated:
-            return repeated.pop(prompt)
-        answer: Future[Secret | None] = Future()
-        app.call_from_thread(app.push_screen, PasswordWindow(prompt), answer.set_result)
-        password = answer.result()
-        if prompt.kind is PromptKind.MFA_CODE:
-            if password is None:
-                raise Denied("not signed in to AWS", "the profile needs an MFA code", "press r to enter it")
-            app.call_from_thread(app.look_anew)  # readings may have timed out while the window was open
-        if password is None:
-            raise UsageError(prompt, "no password was entered", "try again")
-        if prompt.kind is PromptKind.NEW_PASSWORD:
-            repeated[prompt.repeated()] = password
-        return password
-
-    return ask
 
 
 def _exit_code(code: int) -> int:

@@ -1,4 +1,4 @@
-"""The first start, without a configuration: save a context for an AWS profile, or start the lab.
+"""The first start, without a configuration: set up a context for an AWS profile, or start the lab.
 
 It is an app of its own, because every screen of the other one belongs to a context.
 """
@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.signals import handle_signals
-from hsmctl.screens.views.first_start_panels import AwsPanel, Chosen, LabPanel
+from hsmctl.screens.views.first_start_panels import AwsPanel, Chosen, LabPanel, SetupWanted, key_line
 from hsmctl.screens.widgets.base_app import BaseApp
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
 from hsmctl.screens.widgets.window import TextWindow
@@ -22,6 +22,7 @@ from textual.events import DescendantFocus
 from textual.screen import Screen
 from textual.widgets import Input, Static
 
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings.loader import config_path
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ _LOGO = (
 _HELP = (
     "A context is an AWS profile and a region under a name. The first one becomes the default.",
     "Read-only refuses every change. New cluster offers a second context that allows changes.",
-    "Keys and users need a client host and a crypto user: see hsmctl help configuration.",
+    "hsmctl then looks for client hosts and crypto users, as hsmctl config setup does.",
     "",
     "The lab emulates AWS and HSMs on this machine, and keeps running when you quit.",
     "hsmctl ui --lab opens it again; hsmctl lab down stops it.",
@@ -62,6 +63,7 @@ class FirstStartScreen(Screen[None]):
 
     def __init__(self, command: Session, *, logo: bool) -> None:
         super().__init__()
+        self._command = command
         self._aws = AwsPanel(command)
         self._lab = LabPanel(command)
         self._keys = Static(id="keys")
@@ -93,6 +95,18 @@ class FirstStartScreen(Screen[None]):
         else:
             self._aws.submit()
 
+    def on_setup_wanted(self, wanted: SetupWanted) -> None:
+        """Ask the other questions; an error before anything is saved leads back here."""
+        from hsmctl.screens.views.setup_screen import SetupScreen
+
+        self.app.push_screen(SetupScreen(self._command, wanted), self._setup_ended)
+
+    def _setup_ended(self, outcome: str | HsmctlError | None) -> None:
+        if isinstance(outcome, HsmctlError):
+            self._aws.show_error(outcome)
+        elif outcome:
+            self.post_message(Chosen(context=outcome))
+
     def action_lab(self) -> None:
         """Go to the lab's choices."""
         self.set_focus(self.query_one("#scenario"))
@@ -116,8 +130,7 @@ class FirstStartScreen(Screen[None]):
             keys = {"tab": "Next", "^j": "Save and connect", "esc": "Don't save"}
             if not isinstance(event.widget, Input):  # there these keys type a letter
                 keys |= {"L": "Try the lab", "?": "Help", "q": "Quit"}
-        pairs = (((f" {key} ", TextRole.KEY), (f"{does} ", TextRole.PLAIN)) for key, does in keys.items())
-        self._keys.update(content([[span for pair in pairs for span in pair]]))
+        self._keys.update(key_line(keys))
 
 
 class FirstStartApp(BaseApp[Mapping[str, str]]):

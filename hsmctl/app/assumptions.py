@@ -24,7 +24,7 @@ from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CLIENT, PASSWORD_SOURCE, set_token
 from hsmctl.base.settings.repairs import stored_login_hint
-from hsmctl.base.text_format import counted, lasting
+from hsmctl.base.text_format import counted, lasting, some
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
@@ -264,7 +264,8 @@ class Assumptions:
             for error in listing.errors.values():
                 raise error
             fix = stored_login_hint(has_user=bool(self._connection.context_of(self._cluster).user))
-            return _not_tested("the context has no crypto user with a stored password", fix)
+            untested = _not_tested("the context has no crypto user with a stored password", fix)
+            return replace(untested, detail=f"the cluster has {some(listing.scope.unlisted_users) or 'none'}")
         keys = listing.keys
         if not keys:
             return _not_tested("no keys are visible to the crypto users")

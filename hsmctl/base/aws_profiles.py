@@ -21,6 +21,7 @@ class AwsProfile:
 
     name: str
     region: str = ""
+    endpoint_url: str = ""
     sign_in: str = ""
     """How it gets credentials, such as "SSO, 111122223333"."""
     prompts: bool = False
@@ -47,6 +48,7 @@ def described_profiles(environ: Mapping[str, str]) -> tuple[AwsProfile, ...]:
         AwsProfile(
             name=name,
             region=settings.get("region", ""),
+            endpoint_url=settings.get("endpoint_url", ""),
             sign_in=_sign_in(settings),
             prompts=any(key in each for key in _PROMPTING for each in _with_sources(name, found)),
         )

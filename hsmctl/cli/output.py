@@ -180,6 +180,11 @@ class Output:
             self.stderr.write(self._drawn(self.runnable(line), self.stderr) + "\n")
             self.stderr.flush()
 
+    def prompt(self, question: str) -> None:
+        """Write a question to standard error, and stay in its line."""
+        self.stderr.write(self._drawn(question, self.stderr) + " ")
+        self.stderr.flush()
+
     def progress(self, title: str) -> AbstractContextManager[None]:
         """Show on a terminal what the work in this context is doing, whenever it is silent."""
         if not self.interactive or self.environ.get("TERM", "dumb") == "dumb":

@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, late, within
@@ -201,7 +202,10 @@ class KeyListings(Service):
         if is_stored(self.connection.checking_source(cluster_id, name)) or (is_named and may_prompt):
             return None
         setting = password_key(self.connection.context_of(cluster_id).user, name)
-        fix = f"say where the password of {name} is stored: " + config_set({setting: PASSWORD_SOURCE})
+        command = config_set({setting: PASSWORD_SOURCE})
+        if self.context.cluster:  # another cluster's user of this name must not get the password
+            command = Command("config setup", cluster=None)
+        fix = f"say where the password of {name} is stored: " + command
         return UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why="its password is not stored", fix=fix)
 
     def _keys_of(

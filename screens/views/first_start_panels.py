@@ -12,25 +12,26 @@ from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, Option
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.panel import Panel
 from rich.text import Text
 from textual import on, work
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import HorizontalGroup
+from textual.content import Content
 from textual.events import Key
 from textual.message import Message
 from textual.widgets import Button, Input, Select, Static
 
+from hsmctl.app.setup.dialog import Answers
 from hsmctl.aws.partition import known_regions
 from hsmctl.base.aws_profiles import AwsProfile, described_profiles
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags
-from hsmctl.base.settings.editor import editing
-from hsmctl.base.settings.loader import LAB, config_path, load
-from hsmctl.base.settings.typed import typed_settings
+from hsmctl.base.settings.editor import check_context_name
+from hsmctl.base.settings.loader import LAB, load
 from hsmctl.base.text_format import counted, printable, some
 
 if TYPE_CHECKING:
@@ -47,6 +48,17 @@ class Chosen(Message):
     def __init__(self, **options: str) -> None:
         super().__init__()
         self.options: Mapping[str, str] = options
+
+
+class SetupWanted(Message):
+    """The user has chosen the profile, region and name of a context."""
+
+    def __init__(self, flags: Flags, answers: Answers, *, prompts: bool) -> None:
+        super().__init__()
+        self.flags = flags
+        self.answers = answers
+        self.prompts = prompts
+        """Whether signing in may ask for something at the terminal."""
 
 
 class ChoiceList(Choice):
@@ -118,8 +130,6 @@ class AwsPanel(Panel):
         self._name_input = Input(self._proposed, compact=True)
         self._read_only = Check("Read-only: refuse all changes", value=True, compact=True)
         self._messages = Detail(classes="said")
-        self._accounts: dict[tuple[str | None, str | None], str] = {}
-        """The account that AWS has named for a profile and a region."""
 
     def compose(self) -> ComposeResult:
         """The fields, the answer of AWS, and the button."""
@@ -136,24 +146,26 @@ class AwsPanel(Panel):
     @on(Button.Pressed)
     @on(Input.Submitted)
     def submit(self) -> None:
-        """Save the context, also if AWS has not answered, and go on in it."""
+        """Go on to the other questions of the setup."""
         context = self._context_chosen
         if not context.region:
             self.screen.set_focus(self._region)
             self._region.expanded = True
             return
         try:
-            values = {key: getattr(context, key) for key in ("profile", "region", "account_id", "read_only")}
-            with editing(config_path(self._command.environ), self._command.environ) as file:
-                file.add_context(context.name)
-                file.set_default(context.name)
-                file.set(context.name, typed_settings(values))
+            check_context_name(context.name)
         except HsmctlError as error:
-            self.workers.cancel_node(self)
-            _show_lines(self._messages, _error_lines(error))
+            self.show_error(error)
             self.screen.set_focus(self._name_input)
         else:
-            self.post_message(Chosen(context=context.name))
+            flags = Flags(context=context.name, profile=context.profile, region=context.region)
+            prompts = self._profiles[context.profile or ""].prompts
+            self.post_message(SetupWanted(flags, Answers(read_only=context.read_only), prompts=prompts))
+
+    def show_error(self, error: HsmctlError) -> None:
+        """Say why the setup could not begin."""
+        self.workers.cancel_node(self)
+        _show_lines(self._messages, _error_lines(error))
 
     def skip(self) -> None:
         """Go on with this profile and region, without a context."""
@@ -168,7 +180,6 @@ class AwsPanel(Panel):
             name=self._name_input.value.strip(),
             profile=profile,
             region=region,
-            account_id=self._accounts.get((profile, region)),
             read_only=self._read_only.value,
         )
 
@@ -212,7 +223,6 @@ class AwsPanel(Panel):
             settings = load(Flags(profile=context.profile, region=context.region), self._command.environ)
             account = await call(lambda: self._command.connected(settings).account)
             number = (await call(account.caller)).account
-            self._accounts[context.profile, context.region] = number
             lines.append(_line(Mark.REPORTED, f"Signed in to account {number}"))
             _show_lines(self._messages, lines)
             names = [cluster.name or cluster.cluster_id for cluster in await call(account.clusters)]
@@ -329,6 +339,12 @@ class LabPanel(Panel):
                 steps.append(Inject(LabFault(name=start.fault, key=start.key, seconds=start.seconds), hsm_number, None))
             for _ in lab.scenarios().play(Scenario(title=start.name, says="", steps=tuple(steps))):
                 yield "preparing the scenario"  # its own lines would give the answer away
+
+
+def key_line(keys: Mapping[str, str]) -> Content:
+    """The keys of a screen, each with what it does."""
+    pairs = (((f" {key} ", TextRole.KEY), (f"{does} ", TextRole.PLAIN)) for key, does in keys.items())
+    return content([[span for pair in pairs for span in pair]])
 
 
 def _select(names: Mapping[str, str], value: str | None) -> Select[str]:

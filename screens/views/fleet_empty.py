@@ -70,7 +70,7 @@ def aws_error_lines(error: HsmctlError, session: ContextSession) -> Iterator[Spa
     when = "now" if isinstance(error, Unreachable) else "when that is fixed"
     steps = [("r", f"try again {when}"), ("hsmctl config show", "show the account, region and profile in use")]
     if not session.connection.context.name:
-        steps += [("hsmctl config init", "create a configuration file"), _LAB]
+        steps += [("hsmctl config setup", "connect to your clusters"), _LAB]
     elif session.lab and isinstance(error, Unreachable):
         steps.append(("hsmctl lab up", "start or repair the lab"))
     yield from _steps(steps)

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any, ClassVar
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Frame, Window
-from textual.app import ComposeResult
+from textual.app import App, ComposeResult
 from textual.binding import Binding, BindingType
 from textual.widgets import Input, Static
 
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
@@ -93,3 +95,27 @@ class PasswordWindow(Window[Secret | None]):
             return f"{error.why}; type another"
         self._first = Secret(value)
         return "type it again"
+
+
+def password_asker(app: App[Any], after_mfa_code: Callable[[], object] = lambda: None) -> Callable[[Prompt], Secret]:
+    """Return a function that service threads call; it blocks until a password is entered or refused."""
+    # The window takes a new password twice, so the service's own second prompt is answered from here.
+    repeated: dict[str, Secret] = {}
+
+    def ask(prompt: Prompt) -> Secret:
+        if prompt in repeated:
+            return repeated.pop(prompt)
+        answer: Future[Secret | None] = Future()
+        app.call_from_thread(app.push_screen, PasswordWindow(prompt), answer.set_result)
+        password = answer.result()
+        if prompt.kind is PromptKind.MFA_CODE:
+            if password is None:
+                raise Denied("not signed in to AWS", "the profile needs an MFA code", "press r to enter it")
+            app.call_from_thread(after_mfa_code)  # readings may have timed out while the window was open
+        if password is None:
+            raise UsageError(prompt, "no password was entered", "try again")
+        if prompt.kind is PromptKind.NEW_PASSWORD:
+            repeated[prompt.repeated()] = password
+        return password
+
+    return ask

@@ -221,3 +221,12 @@ def test_files_that_cluster_up_writes_are_notes_only_before_a_cluster_is_created
     assert errors(context) == ["customer_ca", "password"]
     (tmp_path / "ca.crt").write_text(customer_ca())
     assert errors(creating) == ["password"]
+
+
+def test_doctor_fails_on_a_password_that_cannot_be_read(tmp_path: Path) -> None:
+    context = replace(aws_context(), passwords={"admin": Source(SourceKind.FILE, (str(tmp_path / "admin.pin"),))})
+    ran = hsmctl(World(), "doctor", "--no-assumptions", context=context, folder=tmp_path / "state")
+    assert ran.code == ExitCode.NO
+    assert "that of admin cannot be read" in ran.out
+    write_private(tmp_path / "admin.pin", b"a password")
+    assert hsmctl(World(), "doctor", "--no-assumptions", context=context, folder=tmp_path / "state").code == 0

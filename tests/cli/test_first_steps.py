@@ -22,10 +22,10 @@ NEED_HOST = ("status --no-reach", "sync check", "key list")
 @pytest.mark.parametrize(
     ("context", "lines", "advice"),
     [
-        (FLAGS, CODES, "hsmctl config set clients.NAME."),
-        (SAVED, NEED_HOST, "config set clients.NAME.host HOST"),
+        (FLAGS, CODES, "hsmctl config set"),
+        (SAVED, NEED_HOST, "hsmctl config setup"),
         (SAVED, ["net explain"], "config set clients.NAME.source INSTANCE"),
-        (SOURCE, NEED_HOST, "config set clients.app1.host HOST"),
+        (SOURCE, NEED_HOST, "hsmctl config setup"),
         (HOST, ["net explain"], "config set clients.app1.source INSTANCE"),
         (HOST, ["sync check", "key list"], "config set user USER password "),
     ],

@@ -114,6 +114,7 @@ COMMANDS = {
     "quorum.sign@1": ["quorum", "sign", "{folder}/approve.json", "--user", "alice", "--key", "{folder}/alice.pem"],
     "explain@1": ["explain", "CKR_PIN_LOCKED"],
     "doctor.check@1": ["doctor"],
+    "config.setup@1": ["config", "setup", "--region", "eu-central-1"],
     "config.set@1": ["config", "set", "canary", "true", "-c", "prod"],
     "config.unset@1": ["config", "unset", "canary", "-c", "prod"],
     "config.use-context@1": ["config", "use-context", "prod"],

@@ -107,10 +107,15 @@ def test_create_a_cluster(lab: Rehearsal) -> None:
 
 
 def test_connect_to_an_existing_cluster(lab: Rehearsal) -> None:
-    page = ManualPage("first-look", lab, "first-look.toml", Operator({"": password("hsm/app")}, quits_at="orders"))
-    page.replacements["ops_check"] = "app"
+    page = ManualPage(
+        "first-look",
+        lab,
+        "first-look.toml",
+    )
+    answers = "--host app1=app1.internal --password-source app=secretsmanager:hsm/app --test-passwords"
+    assert "No differences found" in page.type(f"hsmctl config setup {answers} --ssh-config .ssh/config").text
     results = page.follow()
-    assert "No problems in 1 cluster" in results["hsmctl --profile prod --region eu-central-1 status"].text
+    assert "No problems in 1 cluster" in results["hsmctl status"].text
     assert json.loads((lab.folder / "report.json").read_text())["environment"] == "lab"
 
 

@@ -60,6 +60,10 @@ async def test_the_context_is_read_only_and_pinned_to_the_account_that_answered(
         await stage.pilot.press("down")
         await stage.sees("eu-central-1", "Signed in to account", "1 cluster found")
         await stage.pilot.press("ctrl+j")
+        await stage.sees("Where is the password of")
+        await stage.pilot.press("escape")
+        await stage.sees("only counted", "Open the clusters")
+        await stage.pilot.press("enter")
     context = load(Flags(), _environ(tmp_path)).context
     assert stage.app.return_value == {"context": "prod-eu"}
     assert (context.name, context.profile, context.region) == ("prod-eu", "prod [eu]", "eu-central-1")
@@ -69,11 +73,11 @@ async def test_the_context_is_read_only_and_pinned_to_the_account_that_answered(
 async def test_a_file_that_appears_meanwhile_stays_and_escape_goes_on_without_saving(tmp_path: Path) -> None:
     async with _started(tmp_path, World()) as stage:
         (tmp_path / "new").mkdir()
-        (tmp_path / "new/config.toml").write_text("[context.prod-eu]")
+        (tmp_path / "new/config.toml").write_text("[mine")
         await stage.pilot.press("down", "tab", "enter", *"eu-west-2", "enter", "ctrl+j")
-        await stage.sees("it exists")
+        await stage.sees("not TOML")
         await stage.pilot.press("escape")
-    assert (tmp_path / "new/config.toml").read_text() == "[context.prod-eu]"
+    assert (tmp_path / "new/config.toml").read_text() == "[mine"
     assert stage.app.return_value == {"profile": "prod [eu]", "region": "eu-west-2"}
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from hsmctl.screens import password_asker
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.widgets import password_window
+from hsmctl.screens.widgets.password_window import password_asker
 from hsmctl.screens.widgets.result_window import ResultWindow
 from support.screens.stage import Stage, opened
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens import password_asker
 from hsmctl.screens.state.context_completion import completed, is_incomplete
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.widgets.password_window import password_asker
 from support.aws.sign_in_stand_ins import ACCOUNT, DEVICE, sign_in_server
 from support.screens.contexts import configured
 from support.screens.stage import staged

@@ -102,7 +102,7 @@ def _check_lines(checked: ConfigChecked, _: Page) -> Iterator[str]:
         yield f"{mark.glyph} {checked.path} has {found}"
         yield f"  contexts: {', '.join(checked.contexts) or 'none'}"
     elif not checked.problems:
-        yield f"{Mark.ATTENTION.glyph} {checked.path} does not exist: hsmctl config init"
+        yield f"{Mark.ATTENTION.glyph} {checked.path} does not exist: hsmctl config setup"
     for problem in checked.problems:
         yield f"{Mark.BAD.glyph} {f'line {problem.line}: ' if problem.line else ''}{problem.key}: {problem.why}"
         if problem.fix:
@@ -504,6 +504,7 @@ noun = Noun(
     check,
     init,
     use_context,
+    later={"setup": "hsmctl.app.commands.config_setup"},
 )
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -83,10 +82,9 @@ def unset(session: Session, keys: tuple[str, ...]) -> int:
 
 def first_context_name(flags: Flags) -> str:
     """The typed name, else one after the profile."""
-    name = "-".join(re.findall(r"[A-Za-z0-9]+", flags.profile or ""))[:64]
-    if name in ("", LAB):
-        name = "default"
-    return flags.context or name
+    from hsmctl.base.settings.editor import context_name_for
+
+    return flags.context or context_name_for(flags.profile)
 
 
 def add_first_context(file: ConfigFile, name: str, flags: Flags) -> None:

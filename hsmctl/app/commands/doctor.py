@@ -8,6 +8,7 @@ import stat
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -27,6 +28,7 @@ from hsmctl.base.outdated_lab import outdated_lab_error
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.loader import config_path, read
+from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.softhsm import explain_missing_softhsm, find_softhsm
 from hsmctl.base.text_format import counted, shell_word
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath
@@ -85,7 +87,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
 
     With a context in AWS it tests the assumptions that `hsmctl help limits` lists: permissions, metrics, logs,
     cloudhsm-cli and the PKCS#11 library. It only reads, uses no key, and logs in only with a stored password.
-    Exit code 1: something is broken, or an assumption is wrong.
+    Exit code 1: something is broken, a stored password cannot be read, or an assumption is wrong.
 
     To check the configuration file in detail use `config check`, to test a token's mechanisms `token doctor`.
     """
@@ -167,7 +169,10 @@ def _looked_at(session: Session) -> Iterator[CheckResult]:
         yield _lab_extra()
     yield _guarded("configuration", lambda: _configuration(config_path(session.environ)))
     yield from _state(session)
-    yield _guarded("context", lambda: _context(session))
+    context = _guarded("context", lambda: _context(session))
+    yield context
+    if context.level is FindingLevel.OK:
+        yield from _secrets(session)
     yield _guarded("lab", lambda: _lab(session))
 
 
@@ -217,7 +222,7 @@ def _installed(name: str) -> bool:
 
 def _configuration(path: Path) -> CheckResult:
     if not path.exists():
-        step = "hsmctl config init"
+        step = "hsmctl config setup"
         return CheckResult(
             level=FindingLevel.OK, what="configuration", says=f"not created yet ({path})", next_step=step
         )
@@ -294,6 +299,26 @@ def _context(session: Session) -> CheckResult:
         )
     caller = session.connection.aws.identity(context.account_id).caller()
     return CheckResult(level=FindingLevel.OK, what="context", says=f"{context.name}: {caller.arn}")
+
+
+def _secrets(session: Session) -> Iterator[CheckResult]:
+    """The stored passwords. Those of a cluster that is not activated are yet to be written."""
+    from hsmctl.app.stored_secrets import StoredSecrets
+
+    connection = session.connection
+    clusters: Sequence[Cluster] = ()
+    if connection.context.name and not has_only_tokens(connection.context):
+        with suppress(HsmctlError):  # the assumptions report it
+            clusters = connection.account.clusters()
+    activated = [cluster for cluster in clusters if cluster.state in (ClusterState.ACTIVE, ClusterState.DEGRADED)]
+    errors = connection.use(StoredSecrets).read_all(activated)
+    for secret, error in errors.items():
+        if error is not None:
+            level = FindingLevel.WARN if secret.is_optional else FindingLevel.BAD
+            says = f"that of {secret.owner} cannot be read: {error}"
+            yield CheckResult(level=level, what="passwords", says=says, next_step=error.hint or None)
+    if errors and not any(errors.values()):
+        yield CheckResult(level=FindingLevel.OK, what="passwords", says=f"{len(errors):,} stored and readable")
 
 
 def _lab(session: Session) -> CheckResult:

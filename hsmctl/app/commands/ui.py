@@ -101,7 +101,7 @@ def noun(
 
     SCREEN is the screen to begin with, such as key or sync; NAME is its cluster or token.
 
-    Without a configuration file it first offers to save a context for an AWS profile, or to start the lab.
+    Without a configuration file it first offers to do what `config setup` does, or to start the lab.
     With --lab it starts a lab as `lab up --demo` does, if there is none.
     """
     found = read_ui(config_path(session.environ))

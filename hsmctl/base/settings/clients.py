@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from hsmctl.base.settings import Context
+from hsmctl.base.command import Command
+from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.hints import HOST, INSTANCE, NAME, set_client
+from hsmctl.base.settings.tokens import has_only_tokens
 
 
 def has_client_host(context: Context) -> bool:
@@ -13,6 +15,8 @@ def has_client_host(context: Context) -> bool:
 
 def client_hint(context: Context, key: str) -> str:
     """How to set `host` or `source`, which none of the context's clients has."""
+    if key == "host" and context.kind is ContextKind.AWS and not has_only_tokens(context):
+        return "add a client host: " + Command("config setup", cluster=None)
     setting = {key: HOST if key == "host" else INSTANCE}
     if context.clients:
         name = context.clients[0].name

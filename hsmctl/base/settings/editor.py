@@ -273,6 +273,12 @@ class ConfigFile:
             raise Conflict(str(self.path), "this change does not fit the way it is written", "make it in an editor")
 
 
+def context_name_for(profile: str | None) -> str:
+    """The name that a context gets after its AWS profile."""
+    name = "-".join(re.findall(r"[A-Za-z0-9]+", profile or ""))[:64]
+    return "default" if name in ("", LAB) else name
+
+
 def check_context_name(name: str) -> None:
     """Raise UsageError unless a new context can have this name."""
     if name == LAB:

@@ -50,9 +50,14 @@ def load(flags: Flags, environ: Mapping[str, str] = os.environ) -> Settings:
         UsageError: the configuration or the options are invalid.
         Conflict: the lab was chosen and does not exist.
     """
-    settings = folders(environ)
     name = chosen(flags, environ)
-    context = load_lab_context(settings).context if name == LAB else _configured(name, config_path(environ))
+    context = load_lab_context(folders(environ)).context if name == LAB else _configured(name, config_path(environ))
+    return settings_for(context, flags, environ)
+
+
+def settings_for(context: Context, flags: Flags, environ: Mapping[str, str]) -> Settings:
+    """The settings of a run in this context, changed by the environment and the typed options."""
+    settings = folders(environ)
     if context.emulator:
         settings = replace(settings, state_folder=settings.state_folder / EMULATOR_STATE)
     typed = {key: value for key in ("profile", "region", "endpoint_url") if (value := getattr(flags, key)) is not None}
@@ -151,7 +156,7 @@ def _configured(name: str | None, path: Path) -> Context:
         return Context()
     if wanted not in known:
         why = f"contexts in {path}: {', '.join(known) or 'none'}" if path.exists() else f"{path} does not exist"
-        raise UsageError(f"no context {wanted}", why, nearest(wanted, known) or "hsmctl config init")
+        raise UsageError(f"no context {wanted}", why, nearest(wanted, known) or "hsmctl config setup")
     return known[wanted]
 
 

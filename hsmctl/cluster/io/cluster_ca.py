@@ -9,6 +9,7 @@ from typing import Self
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -83,6 +84,12 @@ def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificat
             "not the cluster's CA", f"it did not issue the certificate of {cluster.cluster_id}", hint
         ) from error
     return issuer
+
+
+def certificates_only(pem: str) -> str:
+    """The certificates of a PEM text without anything else in it, such as a private key."""
+    certificates = x509.load_pem_x509_certificates(pem.encode())
+    return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in certificates)
 
 
 def fingerprint(certificate: x509.Certificate) -> str:

@@ -54,6 +54,17 @@ case "$installed" in *cli*) ;; *) v=$("$cli" --version 2>/dev/null) && echo "ver
 exit 0""",
 )
 """Prints the lines `time SECONDS`, `file MODE BASE64 PATH`, `locked WHY` and `version COMPONENT VERSION`."""
+_LOCATE = (
+    "sh",
+    "-c",
+    """IFS= read -r typed; IFS= read -r usual; IFS= read -r usual_etc
+for cli in "$typed" "$usual" "$(command -v cloudhsm-cli)" ""; do [ -f "$cli" ] && [ -x "$cli" ] && break; done
+real=$(readlink -f -- "$cli")
+for etc in "${real%/*/*}/etc" "$usual_etc" ""; do [ -e "$etc/cloudhsm-cli.cfg" ] && break; done
+printf 'cli %s\\netc %s\\n' "$cli" "$etc"
+""",
+)
+"""Prints the lines `cli PATH` and `etc FOLDER`; what is not found is empty."""
 _CONFIGURE = ("sh", "-c", 'set -f; umask 022; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
 _PROTECT = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
 _FIND = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path" && test -r "$path"')
@@ -137,6 +148,13 @@ class HostClients:
         with closing(self._hosts.remote(host, deadline)) as machine:
             answer = describe_python(machine, self._pythons.get(host, ""), libraries, wheels, deadline)
         return HostPython(**{**answer, "problem": printable(answer["problem"])})
+
+    def locate(self, host: str, cli: str = "") -> tuple[str, str]:
+        """Find cloudhsm-cli, first at this path, and the folder of its configuration; empty if there is none."""
+        with self._clients.connected(host) as (_, files, _):
+            run = files.run(_LOCATE, f"{cli}\n{CLI}\n{CLI_FOLDER}\n".encode())
+        paths = dict(line.partition(" ")[::2] for line in run.stdout.decode(errors="replace").splitlines())
+        return paths.get("cli", ""), paths.get("etc", "")
 
     def read(self, host: str, path: str) -> str:
         """Read a file that a configuration names."""

@@ -152,7 +152,8 @@ class EmulatedHost:
         public = (folder / "host_key.pub").read_text()
         write_private(folder / "known_hosts", f"[{ADDRESS}]:{self.port} {public}".encode())
         # With a home of its own, the shell does not read the user's start-up files.
-        variables = f'HOME="{folder}/home" PATH="{folder}/home/bin:{folder}/{PYTHON_FOLDER}:{SYSTEM_PATH}"'
+        path = f"{folder}/home/bin:{folder}/{PYTHON_FOLDER}:{SYSTEM_PATH}:{self.installation.bin}"
+        variables = f'HOME="{folder}/home" PATH="{path}"'
         if sys.dont_write_bytecode:  # sessions inherit the lab's umask
             variables += " PYTHONDONTWRITEBYTECODE=1"
         server = (

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from hsmctl.lab.network.address_plan import NetworkPlan, Topology
+from hsmctl.lab.network.address_plan import NetworkPlan, Topology, host_name
 from hsmctl.lab.network.dual_stack import add_ipv6
 from hsmctl.lab.network.vpc import (
     EVERYWHERE,
@@ -275,7 +275,12 @@ def _add_client(document: Document, plan: NetworkPlan) -> None:
         }
     )
     document["Instances"].append(
-        {"InstanceId": plan.client_name, "State": {"Name": "running"}, "PlatformDetails": "Linux/UNIX"}
+        {
+            "InstanceId": plan.client_name,
+            "State": {"Name": "running"},
+            "PlatformDetails": "Linux/UNIX",
+            "Tags": [{"Key": "Name", "Value": host_name(plan.host)}],
+        }
     )
     if outside:
         document["Vpcs"].append(vpc(plan, vpc_id, plan.client_cidr))

@@ -7,7 +7,8 @@ This module calls the describe_* operations page by page and counts the requests
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
@@ -16,8 +17,9 @@ from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.connection import Connection, Service
 from hsmctl.net.io.account_sessions import AccountSessions
 from hsmctl.net.io.aws_operations import OPERATIONS, AwsOperation, Request
-from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkQuery
+from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery, SelectBy
 from hsmctl.net.rules.endpoint import is_cni_description, is_kms_description
+from hsmctl.net.rules.json_row import row_of
 
 if TYPE_CHECKING:
     from botocore.client import BaseClient
@@ -40,7 +42,24 @@ class AwsNetwork(Service):
 
     def read(self, query: NetworkQuery) -> NetworkAnswer | NetworkFailure:
         """The whole answer, all its pages, or the reason why there is none; ids that are unknown are left out."""
-        source = OPERATIONS[query.kind]
+        return self._read(query, OPERATIONS[query.kind])
+
+    def instance_names(self, region: str, instance_ids: Sequence[str]) -> dict[str, str] | NetworkFailure:
+        """The Name tags of instances by id. `read` drops all tags, because snapshots are passed on."""
+        kind = NetworkKind.INSTANCES
+        query = NetworkQuery(kind=kind, region=region, select_by=SelectBy.BY_ID, values=tuple(instance_ids))
+        answer = self._read(query, replace(OPERATIONS[kind], kept=frozenset({"InstanceId", "Tags", "Key", "Value"})))
+        if isinstance(answer, NetworkFailure):
+            return answer
+        instances = [row_of(row, kind) for row in answer.rows]
+        return {
+            instance.need("InstanceId"): tag.text("Value")
+            for instance in instances
+            for tag in instance.rows("Tags")
+            if tag.text("Key") == "Name"
+        }
+
+    def _read(self, query: NetworkQuery, source: AwsOperation) -> NetworkAnswer | NetworkFailure:
         try:
             client = self.use(AccountSessions).session(query.account).client(source.service, query.region)
             requests = source.ask[query.select_by](query.values)

@@ -1,0 +1,273 @@
+"""The first part of the setup: the profile, the account, the region and the clusters."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import chain, count
+
+from hsmctl.app.setup.dialog import Question
+from hsmctl.app.setup.draft import Conversation, title
+from hsmctl.aws.cluster import Cluster, ClusterState, called
+from hsmctl.base.aws_profiles import AwsProfile, described_profiles
+from hsmctl.base.command import Command
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each_within
+from hsmctl.base.loopback import is_loopback
+from hsmctl.base.marks import Mark
+from hsmctl.base.settings import Context, Flags, Settings
+from hsmctl.base.settings.editor import ConfigFile, check_context_name, context_name_for, editing
+from hsmctl.base.settings.hints import config_set
+from hsmctl.base.settings.loader import (
+    LAB,
+    config_path,
+    config_text,
+    folders,
+    load,
+    load_lab_context,
+    read,
+    settings_for,
+)
+from hsmctl.base.settings.tokens import has_only_tokens
+from hsmctl.base.text_format import counted, some
+from hsmctl.connection import Connection
+
+_REGION_SECONDS = 20.0
+
+
+class AccountSetup:
+    """Finds or creates the context. `connect` opens a connection with the front end's way to ask for secrets."""
+
+    def __init__(
+        self,
+        conversation: Conversation,
+        connect: Callable[[Settings], Connection],
+        flags: Flags,
+        environ: Mapping[str, str],
+    ) -> None:
+        self._conversation = conversation
+        self._connect = connect
+        self._flags = flags
+        self._environ = environ
+        self._path = config_path(environ)
+        self._contexts = read(self._path)
+        self._profiles = {profile.name: profile for profile in described_profiles(environ)}
+
+    def run(self) -> Connection:
+        """Sign in, and save the context with its clusters.
+
+        Raises:
+            HsmctlError: no profile has worked, or the file cannot be written.
+        """
+        name = self._flags.context or self._environ.get("HSMCTL_CONTEXT", "")
+        if self._flags.lab or name == LAB:
+            raise UsageError("the lab", "its context is complete", "to rehearse on it, see hsmctl lab context")
+        if name and name not in self._contexts:
+            check_context_name(name)
+        connection = self._signed_in(name)
+        context = connection.context
+        if not (context.region and (self._flags.region or context.name in self._contexts)):
+            connection = self._in_region_with_clusters(connection)
+        if not context.name and (existing := self._with(profile=context.profile, region=connection.context.region)):
+            connection = self._tested(existing)
+        context = replace(connection.context, name=connection.context.name or self._new_name(connection.context))
+        account_id = connection.account.caller().account
+        self._conversation.dialog.tell(Mark.REPORTED, f"Signed in to account {account_id}, {context.region}")
+        self._save(context, account_id, self._chosen_clusters(connection))
+        settings = load(Flags(context=context.name), self._environ)
+        if settings.context.clusters != context.clusters:
+            return self._connect(settings)
+        connection.use_settings(settings)
+        return connection
+
+    def _signed_in(self, name: str) -> Connection:
+        """A connection whose credentials work: that of the context that is meant, or one for a profile."""
+        if existing := self._existing(name):
+            return self._tested(existing)
+        usual = self._environ.get("AWS_PROFILE", "")
+        if self._flags.profile or self._flags.region or self._has_no_choice(usual):
+            only_profile = next(iter(self._profiles)) if self._has_one_profile(usual) else None
+            return self._tested(self._for_profile(name, self._flags.profile or usual or only_profile))
+        connections: list[Connection] = []
+        question = Question(
+            text="AWS profile",
+            choices={profile.name: f"{profile.sign_in}  {profile.region}" for profile in self._profiles.values()},
+            default=usual or ("default" if "default" in self._profiles else next(iter(self._profiles))),
+        )
+
+        def sign_in(profile: str) -> None:
+            connections.append(self._tested(self._for_profile(name, profile)))
+
+        given = "" if self._conversation.dialog.can_ask or "default" not in self._profiles else "default"
+        if not self._conversation.insist(question, sign_in, given):
+            raise UsageError("no AWS profile", f"there are {some(list(self._profiles))}", "choose one with --profile")
+        return connections[0]
+
+    def _has_no_choice(self, usual_profile: str) -> bool:
+        if usual_profile and not self._conversation.dialog.can_ask:
+            return True
+        return len(self._profiles) < 2 or "AWS_ACCESS_KEY_ID" in self._environ
+
+    def _has_one_profile(self, usual_profile: str) -> bool:
+        return len(self._profiles) == 1 and not (usual_profile or "AWS_ACCESS_KEY_ID" in self._environ)
+
+    def _existing(self, name: str) -> Context | None:
+        """The named context, else the one with the typed profile and region, else the default one."""
+        flags = self._flags
+        typed = {"profile": flags.profile, "region": flags.region, "endpoint_url": flags.endpoint_url}
+        typed_values = {key: value for key, value in typed.items() if value}
+        if name in self._contexts:
+            context = self._contexts[name]
+            for key, value in typed_values.items():
+                if getattr(context, key) not in (None, value):
+                    fix = "choose another name with --context, or change it: " + config_set({key: value})
+                    raise UsageError(f"context {name}", f"its {key} is {getattr(context, key)}", fix)
+            return settings_for(context, flags, {}).context
+        if name:
+            return None
+        if typed_values:
+            return self._with(**typed_values) if flags.profile else None
+        return self._with(name=ConfigFile(self._path, config_text(self._path)).default_context)
+
+    def _with(self, **values: str | None) -> Context | None:
+        """The first context for AWS that has these settings."""
+        for context in self._contexts.values():
+            if all(getattr(context, key) == value for key, value in values.items()) and not has_only_tokens(context):
+                return context
+        return None
+
+    def _for_profile(self, name: str, profile_name: str | None) -> Context:
+        """A new context. A profile that points to a lab on this machine gets one for a rehearsal."""
+        environ = self._environ
+        profile = self._profiles.get(profile_name or "default", AwsProfile(name=""))
+        region = self._flags.region or environ.get("AWS_REGION") or environ.get("AWS_DEFAULT_REGION") or profile.region
+        context = Context(name=name, profile=profile_name, region=region or None, endpoint_url=self._flags.endpoint_url)
+        endpoint = context.endpoint_url or profile.endpoint_url or environ.get("AWS_ENDPOINT_URL")
+        if not (endpoint and is_loopback(endpoint)):
+            return context
+        with suppress(HsmctlError):
+            lab = load_lab_context(folders(environ)).context
+            if lab.endpoint_url == endpoint:
+                return replace(context, emulator=True, endpoint_url=endpoint, ssh_config=lab.ssh_config)
+        question = Question(text=f"The endpoint {endpoint} is on this machine. Is it a lab?", is_yes_or_no=True)
+        if self._conversation.answers.emulator or self._conversation.ask(question):
+            return replace(context, emulator=True, endpoint_url=endpoint)
+        fix = "if it is a lab, add --emulator; else unset AWS_ENDPOINT_URL and the profile's endpoint_url"
+        raise UsageError(f"the AWS endpoint {endpoint}", "it is localhost", fix)
+
+    def _tested(self, context: Context) -> Connection:
+        connection = self._connect(settings_for(context, Flags(), self._environ))
+        connection.account.keep_answers()
+        if context.region:
+            connection.account.caller()
+        return connection
+
+    def _in_region_with_clusters(self, connection: Connection) -> Connection:
+        """The same connection if its region has a cluster, else one in the region that has some."""
+        context = connection.context
+        try:
+            if context.region and connection.account.clusters():
+                return connection
+        except HsmctlError:  # it is reported when the clusters are chosen
+            return connection
+        found = _clusters_by_region(connection)
+        region = context.region
+        if len(found) == 1:
+            (region,) = found
+        elif found or not region:
+            choices = {name: some([title(cluster) for cluster in clusters]) for name, clusters in found.items()}
+            question = Question(text="AWS region", choices=choices, default=next(iter(found), ""))
+            region = self._conversation.ask(question) or region
+        if not region:
+            why = f"there are clusters in {some(list(found))}" if found else "no cluster was found in any"
+            raise UsageError("no AWS region", why, "choose one with --region")
+        if region == context.region:
+            return connection
+        return self._tested(replace(context, region=region))
+
+    def _new_name(self, context: Context) -> str:
+        """A free name after the profile."""
+        name = context_name_for(context.profile)
+        numbered = (f"{name[:56]}-{number}" for number in count(2))
+        names = chain((name, f"{name[:40]}-{context.region}"), numbered)
+        return next(name for name in names if name not in self._contexts)
+
+    def _chosen_clusters(self, connection: Connection) -> Sequence[str]:
+        """The new value of `clusters`; empty if it stays. A context without it has all, also those made later."""
+        conversation = self._conversation
+        try:
+            clusters = [cluster for cluster in connection.account.described() if _exists(cluster)]
+        except HsmctlError as error:
+            conversation.omit(f"The clusters could not be listed: {error}", error.hint)
+            conversation.has_failed = True
+            return ()
+        region = connection.context.region
+        if not clusters:
+            conversation.omit(f"There is no cluster in {region} yet", Command("help", "first-cluster", cluster=None))
+            return ()
+        sizes = {cluster.cluster_id: counted(len(cluster.active_hsms), "HSM") for cluster in clusters}
+        names = some([f"{title(cluster)} ({sizes[cluster.cluster_id]})" for cluster in clusters])
+        conversation.dialog.tell(Mark.REPORTED, f"{counted(len(clusters), 'cluster')} found: {names}")
+        is_new = connection.context.name not in self._contexts
+        included = connection.context.clusters
+        others = [cluster for cluster in clusters if cluster.cluster_id not in included]
+        chosen = [called(text, clusters).cluster_id for text in conversation.answers.clusters]
+        if not chosen and ((included and others) or (is_new and len(clusters) > 1)):
+            question = Question(
+                text="Which clusters does this context get?",
+                choices={cluster.cluster_id: cluster.name for cluster in others},
+                default="all" if is_new else "",
+                several=True,
+            )
+
+            def choose(answer: str) -> None:
+                if answer == "all":
+                    chosen.extend(question.choices)
+                else:
+                    chosen.extend([called(text, clusters).cluster_id for text in answer.split(",")])
+
+            conversation.insist(question, choose)
+        if included:
+            return list(dict.fromkeys((*included, *chosen)))
+        return chosen if is_new and len(set(chosen)) < len(clusters) else ()
+
+    def _save(self, context: Context, account_id: str, clusters: Sequence[str]) -> None:
+        """A context that exists gets only what it lacks."""
+        saved = self._contexts.get(context.name)
+        values = {"profile": context.profile, "region": context.region, "account_id": account_id}
+        values["endpoint_url"] = context.endpoint_url if context.emulator else self._flags.endpoint_url
+        settings = {key: value for key, value in values.items() if value and not (saved and getattr(saved, key))}
+        if clusters:
+            settings["clusters"] = json.dumps(list(clusters))
+        if saved is None and context.emulator:
+            settings["emulator"] = "true"
+        if saved is None and context.ssh_config:
+            settings["ssh_config"] = str(context.ssh_config)
+        if saved is None and self._conversation.answers.read_only:
+            settings["read_only"] = "true"
+        with editing(self._path, self._environ) as file:
+            if saved is None:
+                file.add_context(context.name)
+            if saved is None and not file.default_context:
+                file.set_default(context.name)
+            file.set(context.name, settings)
+
+
+def _exists(cluster: Cluster) -> bool:
+    return cluster.state is not ClusterState.DELETED
+
+
+def _clusters_by_region(connection: Connection) -> dict[str, list[Cluster]]:
+    """The regions that have clusters; one that does not answer is left out."""
+    aws = connection.aws
+    regions = [region for region in aws.regions() if region != connection.context.region]
+    found = {}
+    for region, outcome in each_within(
+        regions, lambda name: aws.plane_in(name, 1).clusters(()), clock=connection.clock, seconds=_REGION_SECONDS
+    ):
+        if not isinstance(outcome, Failed) and (clusters := list(filter(_exists, outcome.value))):
+            found[region] = clusters
+    return dict(sorted(found.items()))

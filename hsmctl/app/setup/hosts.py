@@ -1,0 +1,312 @@
+"""The second part of the setup: the client hosts, their installation, and the CA that they trust."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from hsmctl.access.key_packages import KeyPackages
+from hsmctl.app.setup.dialog import Question
+from hsmctl.app.setup.draft import Conversation, Draft, title
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Blank, Command
+from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, explained
+from hsmctl.base.marks import Mark
+from hsmctl.base.private_files import atomic_writer
+from hsmctl.base.settings.hints import FILE, HOST, config_set, settings_of
+from hsmctl.base.text_format import counted, some
+from hsmctl.cluster.io.cluster_ca import CustomerCas, certificates_only, fingerprint, issuing_ca
+from hsmctl.host.io.ssh_aliases import SshAliases, overlooked_config
+from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
+from hsmctl.host.rules.probe import LOCAL
+from hsmctl.host.rules.serving import serving
+from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
+
+_PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
+"""Whoever may tag an instance chooses its name, and the name is given to ssh."""
+_DESTINATION = re.compile(r"(?:([^\s-]\S*)@)?([0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*|\w[^\s@:]*)(?::([0-9]+))?")
+"""The user, an IPv6 address or a name, and the port."""
+_PYTHON_SECONDS = 30.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Candidate:
+    """A host that may become a client of the context."""
+
+    name: str
+    source: str = ""
+    address: str = ""
+    destination: str = ""
+    """What ssh knows it as; empty if that must be asked."""
+
+
+class HostSetup:
+    """Gives each cluster the hosts through which its users and keys are read."""
+
+    def __init__(self, conversation: Conversation, draft: Draft, clusters: Sequence[Cluster]) -> None:
+        self._conversation = conversation
+        self._tell = conversation.dialog.tell
+        self._draft = draft
+        self._connection = draft.connection
+        self._clusters = clusters
+        self._served: dict[str, list[Cluster]] = {}
+        """The clusters that each host is configured for; a host that did not answer is missing."""
+        self._speakers: dict[str, str] = {}
+        """By cluster ID, a host whose cloudhsm-cli is connected to it."""
+        self._known_ids: set[str] = set()
+        """The clusters that the context had a host for before this run."""
+
+    def run(self) -> None:
+        """Test the hosts that the context has, and offer the others."""
+        if ssh_config := self._conversation.answers.ssh_config:
+            self._draft.save({"ssh_config": str(ssh_config)})
+        for name in self._connection.consoles.names():
+            try:
+                self._test(name)
+            except Interrupted:
+                raise
+            except HsmctlError as error:
+                self._tell(Mark.BAD, f"{name}: {error}", error.hint)
+        self._known_ids = {cluster.cluster_id for served in self._served.values() for cluster in served}
+        aliases = SshAliases(self._draft.context.ssh_config or overlooked_config())
+        found = {cluster.cluster_id: self._candidates(cluster, aliases) for cluster in self._clusters}
+        for text in self._conversation.answers.hosts:
+            self._add(text, [candidate for candidates in found.values() for candidate in candidates], None)
+        for cluster in self._clusters:
+            if not self._conversation.answers.hosts:
+                self._offer(cluster, found[cluster.cluster_id])
+        for cluster in self._clusters:
+            self._finish(cluster)
+
+    def speaker(self, cluster: Cluster) -> str:
+        """The host that is connected to the cluster; empty if there is none."""
+        return self._speakers.get(cluster.cluster_id, "")
+
+    def is_new(self, cluster: Cluster) -> bool:
+        """Whether the context's hosts served only other clusters, to which its shared settings then belong."""
+        return bool(self._known_ids) and cluster.cluster_id not in self._known_ids
+
+    def _candidates(self, cluster: Cluster, aliases: SshAliases) -> list[_Candidate]:
+        """The hosts that may reach a cluster, those that ssh knows first."""
+        try:
+            admitted, unread = self._connection.use(AdmittedHosts).find(cluster)
+        except HsmctlError as error:
+            admitted, unread = [], [str(error)]
+        for why in unread:
+            policy = Command("iam policy", "viewer", cluster=None)
+            self._tell(Mark.UNREADABLE, f"Not all hosts of {title(cluster)} can be proposed; {why}", policy)
+        tags = [host.name for host in admitted]
+        candidates = [self._candidate(host, aliases, is_unique=tags.count(host.name) == 1) for host in admitted]
+        candidates.sort(key=lambda candidate: (not candidate.destination, candidate.name))
+        if shutil.which("cloudhsm-cli") or shutil.which(CLI):
+            candidates.insert(0, _Candidate(name=LOCAL, destination=LOCAL))
+        return candidates
+
+    def _candidate(self, host: AdmittedHost, aliases: SshAliases, *, is_unique: bool) -> _Candidate:
+        names = [host.address, host.instance_id]
+        if is_unique and host.name != LOCAL and _PLAIN_NAME.fullmatch(host.name):
+            names.insert(0, host.name)
+        destination = aliases.name_of(names)
+        for entry in self._draft.context.clients:
+            is_its_host = entry.host and entry.host in (destination, *names) and not entry.source
+            if is_its_host or entry.source in (host.instance_id, host.interface_id, host.address):
+                source = entry.source or host.instance_id
+                return _Candidate(name=entry.name, source=source, address=host.address, destination=destination)
+        taken = {entry.name for entry in self._draft.context.clients}
+        name = host.name if host.name in names and host.name not in taken else host.instance_id
+        return _Candidate(name=name, source=host.instance_id, address=host.address, destination=destination)
+
+    def _offer(self, cluster: Cluster, found: Sequence[_Candidate]) -> None:
+        candidates = [candidate for candidate in found if candidate.name not in self._connection.consoles.names()]
+        if self.speaker(cluster) and not candidates:
+            return
+        choices = {candidate.name: _description(candidate) for candidate in candidates}
+        about = f"These hosts are allowed to reach {title(cluster)}. You can also type [USER@]HOST as for ssh."
+        question = Question(
+            text="Which can hsmctl log in to?",
+            about=about,
+            choices=choices,
+            default="" if self.speaker(cluster) else next(iter(choices), ""),
+            several=True,
+        )
+        if not candidates:
+            about = f"Users and keys are read through a host with cloudhsm-cli. None was found for {title(cluster)}."
+            question = Question(text=f"SSH name of such a host, or {LOCAL}", about=about, several=True)
+        for text in filter(None, self._conversation.ask(question).split(",")):
+            self._add(text, candidates, cluster)
+
+    def _add(self, text: str, candidates: Iterable[_Candidate], cluster: Cluster | None) -> None:
+        """Add a host that was chosen; without a login it is kept for the checks of the network."""
+        candidate = _chosen(text, candidates)
+        if candidate.name in self._connection.consoles.names():
+            return
+        question = Question(text=f"SSH name of {candidate.name}", default=candidate.address)
+        if self._conversation.insist(question, partial(self._add_with_login, candidate), candidate.destination):
+            self._assign(candidate.name, self._served[candidate.name] or [cluster or self._clusters[0]])
+            return
+        self._draft.drop()
+        if candidate.source:
+            self._draft.save({f"clients.{candidate.name}.source": candidate.source})
+            self._assign(candidate.name, [cluster] if cluster else [])
+            fix = self._again({"--host": Blank(f"{candidate.name}={HOST}")})
+            self._conversation.omit(f"Without a login, only the network path of {candidate.name} is checked", fix)
+
+    def _add_with_login(self, candidate: _Candidate, destination: str) -> None:
+        member = f"clients.{candidate.name}"
+        if candidate.name == LOCAL:
+            settings = settings_of(member, name=LOCAL)
+        else:
+            settings = settings_of(member, **_ssh_settings(destination))
+            if not self._draft.context.ssh_config and (ssh_config := overlooked_config()):
+                settings["ssh_config"] = str(ssh_config)
+        if candidate.source:
+            settings[f"{member}.source"] = candidate.source
+        self._draft.try_out(settings)
+        settings |= settings_of(member, **self._installation(candidate.name))
+        self._draft.try_out(settings)
+        self._test(candidate.name)
+        self._draft.save(settings)
+
+    def _installation(self, name: str) -> dict[str, str]:
+        """The paths of the host's client, unless they are the usual ones."""
+        answers = self._conversation.answers
+        cli, folder = self._connection.clients.locate(name)
+        if not cli:
+            typed = answers.cli or self._conversation.ask(Question(text=f"Path of cloudhsm-cli on {name}"))
+            cli, folder = self._connection.clients.locate(name, typed)
+        if not cli:
+            fix = "install it there (hsmctl help client-hosts), or give its path with --cli"
+            raise Conflict(f"no cloudhsm-cli on {name}", f"it is neither in {Path(CLI).parent} nor in PATH", fix)
+        question = Question(text=f"Folder of cloudhsm-cli.cfg on {name}")
+        folder = folder or answers.config_folder or self._conversation.ask(question) or CLI_FOLDER
+        paths = {"cli": cli, "config_folder": folder}
+        return {key: path for key, path in paths.items() if path not in (CLI, CLI_FOLDER)}
+
+    def _test(self, name: str) -> None:
+        """Say which clusters a host serves, and whether it connects; raises if its client cannot be read."""
+        connection = self._connection
+        everything = connection.account.described()
+        with connection.consoles.open(name, self._clusters[0].cluster_id) as console:
+            version = console.version()
+            configuration = console.configuration()
+        self._served[name] = [
+            cluster for cluster in self._clusters if serving(configuration, cluster, everything).serves
+        ]
+        if not self._served[name]:
+            cluster = self._clusters[0]
+            why = serving(configuration, cluster, everything).why
+            self._tell(Mark.BAD, f"{name} {why}", Command("client check", name, cluster=cluster.cluster_id))
+        for cluster in self._served[name]:
+            check = Command("client check", name, cluster=cluster.cluster_id)
+            try:
+                with connection.console.open(cluster.cluster_id, name) as console:
+                    connected = len(console.hsms())
+            except HsmctlError as error:
+                self._tell(Mark.BAD, f"{name} does not connect to {title(cluster)}: {error}", check)
+                continue
+            self._speakers.setdefault(cluster.cluster_id, name)
+            expected = len(cluster.active_hsms)
+            says = f"cloudhsm-cli {version} on {name} is connected to {connected} of {counted(expected, 'HSM')}"
+            if connected >= expected:
+                self._tell(Mark.REPORTED, f"{says} of {title(cluster)}")
+            else:
+                self._tell(Mark.PARTIAL, f"{says} of {title(cluster)}", check)
+
+    def _assign(self, name: str, clusters: Sequence[Cluster]) -> None:
+        """List a host in the sections of its clusters. A new list keeps the hosts that the cluster has had."""
+        before = {cluster.cluster_id: self._hosts_of(cluster) for cluster in clusters}
+        for cluster in clusters:
+            if section := self._draft.section(cluster):
+                names = dict.fromkeys((*before[cluster.cluster_id], name))
+                self._draft.save({"clients": json.dumps(list(names))}, section)
+
+    def _hosts_of(self, cluster: Cluster) -> list[str]:
+        names = [entry.name for entry in self._connection.context_of(cluster).clients]
+        section = self._draft.section(cluster)
+        own = section and self._draft.context.cluster.get(section.like or section.name)
+        if own and own.clients is not None:
+            return names
+        if_unknown = [] if self.is_new(cluster) else [cluster]
+        return [name for name in names if cluster in self._served.get(name, if_unknown)]
+
+    def _finish(self, cluster: Cluster) -> None:
+        host = self.speaker(cluster)
+        if not host:
+            says = f"{title(cluster)} has no working client host, so its users and keys are only counted"
+            self._conversation.omit(says, self._again({"--host": HOST}))
+            return
+        if host not in self._connection.host_names(cluster):
+            self._assign(host, self._served[host])
+        try:
+            self._record_ca(cluster, host)
+        except HsmctlError as error:
+            says = f"The CA of {title(cluster)} was not saved, which a new client host needs: {error}"
+            self._conversation.omit(says, self._set_ca_command(cluster))
+        hosts = [name for name, served in self._served.items() if cluster in served]
+        results = self._connection.use(KeyPackages).check(hosts, _PYTHON_SECONDS)
+        if possible := [result.host for result in results if result.possible]:
+            self._tell(Mark.REPORTED, f"Key operations are possible on {some(possible)}")
+            return
+        for result in results:
+            says = f"Key operations, which checks do not need, may fail on {result.host}: {result.says}"
+            self._tell(Mark.ATTENTION, says, result.fix or "")
+
+    def _record_ca(self, cluster: Cluster, host: str) -> None:
+        """Keep a copy of the host's CA file, if that CA has signed the cluster's certificate."""
+        if self._connection.context_of(cluster).customer_ca:
+            if not self.is_new(cluster):
+                return
+            with suppress(Conflict):
+                issuing_ca(CustomerCas.for_cluster(self._connection, cluster).own(), cluster, "")
+                return
+        if not cluster.certificates.cluster:
+            raise Conflict("AWS has no certificate of the cluster to compare it with")
+        with self._connection.console.open(cluster.cluster_id, host) as console:
+            trusted = console.trusted_ca()
+        authority = issuing_ca(trusted, cluster, "")
+        file = self._draft.path.with_name(f"customerCA-{fingerprint(authority)[:12]}.crt")
+        with explained(file, "written"), suppress(FileExistsError), atomic_writer(file, None, replaces=False) as stream:
+            stream.write(certificates_only(trusted).encode())
+        issuing_ca(CustomerCas(file).own(), cluster, "")
+        self._draft.save({"customer_ca": str(file)}, self._draft.section(cluster))
+        self._tell(Mark.PROVED, f"The CA that {host} trusts has signed the certificate of {title(cluster)}")
+
+    def _set_ca_command(self, cluster: Cluster) -> Command:
+        section = self._draft.section(cluster)
+        return section.command({"customer_ca": FILE}) if section else config_set({"customer_ca": FILE})
+
+    def _again(self, options: dict[str, str]) -> Command:
+        return Command("config setup", cluster=None, options={} if self._conversation.dialog.can_ask else options)
+
+
+def _description(candidate: _Candidate) -> str:
+    if candidate.name == LOCAL:
+        return "this machine"
+    ssh = f"ssh {candidate.destination}" if candidate.destination else ""
+    return "  ".join(word for word in (candidate.source, candidate.address, ssh) if word and word != candidate.name)
+
+
+def _chosen(text: str, candidates: Iterable[_Candidate]) -> _Candidate:
+    """The host that `HOST` or `HOST=SSH-NAME` means; one that AWS did not show is named after its SSH name."""
+    word, _, destination = text.partition("=")
+    parts = _DESTINATION.fullmatch(word)
+    name = parts[2] if parts else word
+    for candidate in candidates:
+        if name in (candidate.name, candidate.source, candidate.address, candidate.destination):
+            is_its_name = word in (candidate.name, candidate.source)
+            return replace(candidate, destination=destination or (candidate.destination if is_its_name else word))
+    return _Candidate(name=name, destination=destination or word)
+
+
+def _ssh_settings(destination: str) -> dict[str, str]:
+    parts = _DESTINATION.fullmatch(destination)
+    if parts is None:
+        raise UsageError(destination, "not an SSH name", "write HOST, USER@HOST or USER@HOST:PORT")
+    settings = {"host": parts[2], "user": parts[1], "port": parts[3]}
+    return {key: value for key, value in settings.items() if value}

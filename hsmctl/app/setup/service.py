@@ -1,0 +1,196 @@
+"""The whole setup, and the first sync check with which it ends. It only reads from AWS and from hosts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from hsmctl.app.setup.account import AccountSetup
+from hsmctl.app.setup.dialog import Answers, Dialog
+from hsmctl.app.setup.draft import Conversation, Draft, Omission, title
+from hsmctl.app.setup.hosts import HostSetup
+from hsmctl.app.setup.users import UserSetup
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.command import Command
+from hsmctl.base.errors import ExitCode, HsmctlError, Interrupted
+from hsmctl.base.marks import Mark
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import Flags, Settings
+from hsmctl.base.settings.hints import config_set
+from hsmctl.connection import Connection
+from hsmctl.sync.checks import KnownTarget, SyncChecks
+from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.request import SyncRequest
+from hsmctl.sync.rules.result import EvidenceResult
+from hsmctl.sync.rules.verdict import SyncVerdict
+
+_WORST_FIRST = (ExitCode.NO, ExitCode.PARTIAL, ExitCode.UNKNOWN)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FirstCheck:
+    """The sync check of one cluster."""
+
+    cluster_id: str
+    name: str
+    verdict: SyncVerdict
+    says: str
+    all_keys: bool
+    """Whether every key of the cluster was listed."""
+    next_step: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SetupResult:
+    """A context that is saved, and what its first checks have found."""
+
+    path: str
+    context: str
+    read_only: bool
+    checks: tuple[FirstCheck, ...]
+    omissions: tuple[Omission, ...]
+    """What stays unchecked, because a question was skipped or something could not be read."""
+    has_failed: bool
+    """Whether an answer that was given as an option did not work, or the clusters could not be listed."""
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """That of the worst check."""
+        codes = {check.verdict.exit_code for check in self.checks}
+        if self.has_failed:
+            codes.add(ExitCode.PARTIAL)
+        return next((code for code in _WORST_FIRST if code in codes), ExitCode.OK)
+
+    def outcome(self) -> Iterator[tuple[Mark, str, str]]:
+        """The last lines of a setup: the mark, text and next step of each."""
+        saved = f"The context {self.context} is saved in {self.path}"
+        if self.read_only:
+            saved += ". It refuses changes until you run: " + config_set({"read_only": "false"})
+        yield Mark.REPORTED, saved, ""
+        for check in self.checks:
+            cluster = f"{check.name or check.cluster_id}: " if len(self.checks) > 1 else ""
+            yield check.verdict.mark, cluster + check.says, check.next_step or ""
+
+
+class Setup:
+    """One run. Every answer is saved at once, so it can be interrupted, and run again for what is new."""
+
+    def __init__(
+        self, dialog: Dialog, answers: Answers, connect: Callable[[Settings], Connection], environ: Mapping[str, str]
+    ) -> None:
+        self._conversation = Conversation(dialog, answers)
+        self._connect = connect
+        self._environ = environ
+
+    def run(self, flags: Flags, on_saved: Callable[[Connection], object]) -> SetupResult:
+        """Set up the context that the options choose; `on_saved` gets its connection as soon as it is in the file.
+
+        Raises:
+            Interrupted: the operator has ended it.
+            HsmctlError: no sign-in has worked, or the file cannot be written.
+        """
+        conversation = self._conversation
+        connection = AccountSetup(conversation, self._connect, flags, self._environ).run()
+        on_saved(connection)
+        draft = Draft(connection, self._environ)
+        checks = []
+        if not conversation.omissions and (clusters := self._usable_clusters(connection)):
+            checks = self._set_up(draft, clusters)
+        return SetupResult(
+            path=str(draft.path),
+            context=draft.name,
+            read_only=draft.context.read_only,
+            checks=tuple(checks),
+            omissions=tuple(conversation.omissions),
+            has_failed=conversation.has_failed,
+        )
+
+    def _usable_clusters(self, connection: Connection) -> list[Cluster]:
+        connection.account.keep_answers()
+        typed = self._conversation.answers.clusters
+        clusters = []
+        for cluster in connection.account.clusters():
+            if typed and cluster.cluster_id not in typed and cluster.name not in typed:
+                continue
+            if cluster.active_hsms and cluster.state in (ClusterState.ACTIVE, ClusterState.DEGRADED):
+                clusters.append(cluster)
+            else:
+                why = f"it is {cluster.state}" if cluster.active_hsms else "it has no ACTIVE HSM"
+                fix = Command("status", cluster=cluster.cluster_id)
+                self._conversation.omit(f"{title(cluster)} is not checked: {why}", fix)
+        return clusters
+
+    def _set_up(self, draft: Draft, clusters: Sequence[Cluster]) -> list[FirstCheck]:
+        conversation = self._conversation
+        hosts = HostSetup(conversation, draft, clusters)
+        hosts.run()
+        unused_answers = set(conversation.answers.password_sources)
+        allowed_users: dict[str, list[str]] = {}
+        for cluster in filter(hosts.speaker, clusters):
+            users = UserSetup(conversation, draft, cluster, is_new=hosts.is_new(cluster))
+            try:
+                allowed_users[cluster.cluster_id] = users.run(hosts.speaker(cluster))
+            except Interrupted:
+                raise
+            except HsmctlError as error:
+                conversation.omit(f"The users of {title(cluster)} could not be set up: {error}", error.hint)
+            unused_answers -= users.used_answers
+        for user in sorted(unused_answers):
+            conversation.dialog.tell(Mark.BAD, f"The password source of {user} was not saved: no such user was found")
+            conversation.has_failed = True
+        draft.connection.account.forget_answers()
+        return [self._check(draft, cluster, allowed_users.get(cluster.cluster_id)) for cluster in clusters]
+
+    def _check(self, draft: Draft, cluster: Cluster, users: Sequence[str] | None) -> FirstCheck:
+        """Check a cluster, logged in as these users only; None if it has no host that lists them."""
+        self._conversation.dialog.tell(Mark.PENDING, f"Checking {title(cluster)}")
+        connection = draft.connection
+        draft.drop()
+        level = EvidenceLevel.CONTROL if users is None else EvidenceLevel.HOST
+        if users:
+            level = EvidenceLevel.LOGIN
+            _keep_only(connection, cluster, users)
+            connection.use(KeyListings).ask_passwords(cluster.cluster_id)
+        check = FirstCheck(
+            cluster_id=cluster.cluster_id,
+            name=cluster.name,
+            verdict=SyncVerdict.UNKNOWN,
+            says="",
+            all_keys=False,
+            next_step=Command("sync check", cluster=cluster.cluster_id),
+        )
+        request = SyncRequest(via=level, in_background=True)
+        try:
+            result = connection.use(SyncChecks).check(KnownTarget(connection, cluster), request)
+        except HsmctlError as error:
+            return replace(check, says=str(error))
+        finally:
+            draft.drop()
+        assert isinstance(result, EvidenceResult)  # noqa: S101 - a level was asked for
+        report = result.report
+        scope = report.evidence.key_scope
+        return replace(
+            check,
+            verdict=report.verdict,
+            says=f"{report.headline}. {report.not_checked}".rstrip(),
+            all_keys=scope is not None and scope.complete,
+            next_step=check.next_step if report.problems else None,
+        )
+
+
+def _keep_only(connection: Connection, cluster: Cluster, users: Sequence[str]) -> None:
+    """Let the connection know no password but those of these users."""
+    sources = {
+        user: connection.checking_source(cluster.cluster_id, user) or Source(SourceKind.PROMPT) for user in users
+    }
+    first, *others = users
+    context = replace(
+        connection.context_of(cluster),
+        user=first,
+        password=sources[first],
+        passwords=sources,
+        crypto_users=tuple(others),
+        tokens=(),
+    )
+    connection.use_settings(replace(connection.settings, context=context))

@@ -1,0 +1,149 @@
+"""The third part of the setup: a cluster's crypto users, and where their passwords are."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from functools import partial
+
+from hsmctl.app.setup.dialog import YES, Question
+from hsmctl.app.setup.draft import Conversation, Draft, title
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Blank, Command
+from hsmctl.base.marks import Mark
+from hsmctl.base.secret import SourceKind
+from hsmctl.base.settings.clusters import is_template
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
+from hsmctl.base.text_format import counted, some
+from hsmctl.host.io.cli_console import CliConsole
+from hsmctl.host.rules.user import KMS_USER, HsmUser
+from hsmctl.sync.key_listing import KeyListings, ListingLogins
+
+_PLACES = "secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER, command:PROGRAM or prompt"
+
+
+class UserSetup:
+    """Asks for the passwords that the context lacks. None is tried without the operator's consent."""
+
+    def __init__(self, conversation: Conversation, draft: Draft, cluster: Cluster, *, is_new: bool) -> None:
+        """A cluster that `is_new` in its context has inherited the passwords of other clusters."""
+        self._conversation = conversation
+        self._draft = draft
+        self._connection = draft.connection
+        self._cluster = cluster
+        self._is_new = is_new
+        self._users: Sequence[HsmUser] = ()
+        self._allowed: list[str] = []
+        self.used_answers: set[str] = set()
+        """The keys of `Answers.password_sources` that name a user of this cluster."""
+
+    def run(self, host: str) -> list[str]:
+        """Returns the users that a check may log in as.
+
+        Raises:
+            HsmctlError: the users cannot be listed.
+        """
+        cluster = self._cluster
+        with self._connection.console.open(cluster.cluster_id, host) as console:
+            self._users = console.users()
+            names = [user.name for user in self._users if user.may_own_keys and user.name != KMS_USER]
+            self._tell_what_is_there(names)
+            given = {name: self._given_source(name) for name in names}
+            known = [name for name in names if self._is_known(name) and not given[name]]
+            about = f"Each sees only its own keys. Give the place of a password, not the password: {_PLACES}."
+            for name in names:
+                if name not in known:
+                    question = Question(text=f"Where is the password of {name}?", about=about)
+                    self._add(console, name, question, given[name])
+                    about = ""
+        if known and self._may_try(f"Log in as {some(known)} for the check?"):
+            self._allowed += known
+        elif known:
+            self._omit_untried(known)
+        return self._allowed
+
+    def _tell_what_is_there(self, names: Sequence[str]) -> None:
+        users = f"{counted(len(names), 'crypto user')}{': ' if names else ''}{some(names)}"
+        keys = self._connection.use(KeyListings).counted_keys(self._cluster)
+        what = users if keys is None else f"{counted(keys, 'key')} and {users}"
+        self._conversation.dialog.tell(Mark.REPORTED, f"{title(self._cluster)} has {what}")
+
+    def _given_source(self, name: str) -> str:
+        sources = self._conversation.answers.password_sources
+        for key in (f"{self._cluster.cluster_id}/{name}", f"{self._cluster.name}/{name}", name):
+            if key in sources:
+                self.used_answers.add(key)
+                return sources[key]
+        return ""
+
+    def _is_known(self, name: str) -> bool:
+        """Whether the context says how this user of this cluster logs in."""
+        cluster_id = self._cluster.cluster_id
+        if self._connection.checking_source(cluster_id, name) is None:
+            return name in self._connection.named_crypto_users(cluster_id)
+        return not self._inherits_password(name)
+
+    def _inherits_password(self, name: str) -> bool:
+        """Whether the user would get the password of a namesake in another cluster."""
+        context = self._draft.context
+        shared = context.password if name == context.user.lower() else context.passwords.get(name)
+        in_force = self._connection.checking_source(self._cluster.cluster_id, name)
+        return self._is_new and shared is not None and shared == in_force and not is_template(shared)
+
+    def _add(self, console: CliConsole, name: str, question: Question, given: str) -> None:
+        if self._conversation.insist(question, partial(self._test_and_save, console, name), given):
+            return
+        self._draft.drop()
+        if self._inherits_password(name):
+            self._draft.save(self._settings(name, SourceKind.PROMPT), self._draft.section(self._cluster))
+        options = {} if self._conversation.dialog.can_ask else {"--password-source": Blank(f"{name}={PASSWORD_SOURCE}")}
+        fix = Command("config setup", cluster=None, options=options)
+        self._conversation.omit(f"The keys of {name} are only counted", fix)
+
+    def _test_and_save(self, console: CliConsole, name: str, source: str) -> None:
+        section = self._draft.section(self._cluster)
+        self._draft.drop()
+        settings = self._settings(name, source)
+        self._draft.try_out(settings, section)
+        if source != SourceKind.PROMPT:
+            self._login(name)  # reads the password, which costs no attempt
+        may_try = self._may_try(f"Test it now? A wrong password counts towards locking {name}.")
+        if may_try:
+            listing = self._connection.use(KeyListings).through(console, self._login(name))
+            if name in listing.errors:
+                self._connection.passwords.forget_refused()
+                raise listing.errors[name]
+            self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {counted(listing.scope.listed_keys, 'key')}")
+        self._draft.save(settings, section)
+        if may_try:
+            self._allowed.append(name)
+        else:
+            self._omit_untried([name])
+
+    def _login(self, name: str) -> ListingLogins:
+        listings = self._connection.use(KeyListings)
+        logins = listings.logins(self._cluster.cluster_id, self._users, may_prompt=True, only=[name])
+        if name in logins.left_out.errors:
+            raise logins.left_out.errors[name]
+        return logins
+
+    def _settings(self, name: str, source: str) -> dict[str, str]:
+        """The first user becomes the one for key commands. A check asks for a password only of a user that is named."""
+        context = self._connection.context_of(self._cluster)
+        has_user = any(user.name == context.user.lower() for user in self._users)
+        if not context.user or (self._is_new and not has_user):
+            return {"user": name, "password": source}
+        key = password_key(context.user, name)
+        if source == SourceKind.PROMPT and key != "password" and name not in context.crypto_users:
+            return {key: source, "crypto_users": json.dumps([*context.crypto_users, name])}
+        return {key: source}
+
+    def _may_try(self, text: str) -> bool:
+        consent = self._conversation.answers.test_passwords
+        if consent is None:
+            return bool(self._conversation.ask(Question(text=text, default=YES, is_yes_or_no=True)))
+        return consent
+
+    def _omit_untried(self, names: Sequence[str]) -> None:
+        fix = Command("sync check", cluster=self._cluster.cluster_id)
+        self._conversation.omit(f"No password of {some(names)} was tried, so those keys are only counted now", fix)

@@ -1,0 +1,88 @@
+"""The EC2 instances that the network lets reach a cluster's HSMs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.connection import Service
+from hsmctl.host.rules.probe import PORTS
+from hsmctl.net.collect import NetCollector
+from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.io.aws_network import AwsNetwork
+from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery, SelectBy
+from hsmctl.net.rules.cidr import Cidr
+from hsmctl.net.rules.endpoint import Interface
+from hsmctl.net.rules.exposure import AccessSource, AccessSourceKind, Registered, find_exposure
+from hsmctl.net.rules.json_row import row_of
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AdmittedHost:
+    """An instance that may connect to the HSMs."""
+
+    instance_id: str
+    interface_id: str
+    address: str
+    name: str = ""
+    """Its Name tag."""
+
+
+class AdmittedHosts(Service):
+    """Finds them as `net exposure` does."""
+
+    def find(self, cluster: Cluster) -> tuple[list[AdmittedHost], list[str]]:
+        """The instances, members of the admitted groups first, and what could not be read.
+
+        Raises:
+            HsmctlError: the credentials are not accepted.
+        """
+        ends = Endpoints(cluster=without_absent_hsms(cluster), clients=())
+        collection = self.use(NetCollector).collect_exposure(ends)
+        snapshot = collection.snapshot
+        exposure = find_exposure(snapshot, Registered(clients=(), hsms=ends.hsms), tuple(PORTS), members_known=True)
+        sources = [access.source for access in exposure.opened]
+        unread = [f"{hole.action}: {hole.why}" for hole in collection.holes]
+        known = snapshot.interfaces or {}
+        interfaces = [known[source.name] for source in sources if source.name in known]
+        interfaces += self._in_ranges(cluster.region, sources, unread)
+        by_instance: dict[str, Interface] = {}
+        for interface in interfaces:
+            if interface.instance_id and interface.addresses:
+                by_instance.setdefault(interface.instance_id, interface)
+        names = self._names(cluster.region, tuple(by_instance), unread) if by_instance else {}
+        hosts = [
+            AdmittedHost(
+                instance_id=instance_id,
+                interface_id=interface.id,
+                address=str(interface.addresses[0]),
+                name=names.get(instance_id, ""),
+            )
+            for instance_id, interface in by_instance.items()
+        ]
+        return hosts, list(dict.fromkeys(unread))
+
+    def _in_ranges(self, region: str, sources: Iterable[AccessSource], unread: list[str]) -> Iterator[Interface]:
+        """The interfaces whose addresses are admitted."""
+        ranges = [source for source in sources if source.kind is AccessSourceKind.RANGE and source.place]
+        if not ranges:
+            return
+        subnets = tuple(dict.fromkeys(source.place for source in ranges))
+        query = NetworkQuery(kind=NetworkKind.INTERFACES, region=region, select_by=SelectBy.BY_SUBNET, values=subnets)
+        answer = self.use(AwsNetwork).read(query)
+        if isinstance(answer, NetworkFailure):
+            unread.append(f"{answer.action}: {answer.why}")
+            return
+        for row in answer.rows:
+            interface = Interface.read(row_of(row, "NetworkInterfaces"))
+            own_ranges = (Cidr.parse(source.name) for source in ranges if source.place == interface.subnet_id)
+            if any(map(interface.address_in, own_ranges)):
+                yield interface
+
+    def _names(self, region: str, instance_ids: Sequence[str], unread: list[str]) -> dict[str, str]:
+        names = self.use(AwsNetwork).instance_names(region, instance_ids)
+        if isinstance(names, NetworkFailure):
+            unread.append(f"{names.action}: {names.why}")
+            return {}
+        return names

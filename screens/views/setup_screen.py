@@ -1,0 +1,214 @@
+"""The questions of `config setup` at the first start. The service runs on a thread, which waits for each answer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import Future
+from contextlib import ExitStack, suppress
+from typing import TYPE_CHECKING, ClassVar
+
+from hsmctl.screens.state.background_threads import start, wait_for
+from hsmctl.screens.views.first_start_panels import SetupWanted, key_line
+from hsmctl.screens.widgets.column import wrap_text
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.glyph import ROLES, SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.panel import Panel
+from hsmctl.screens.widgets.password_window import password_asker
+from textual import on, work
+from textual.app import ComposeResult, SuspendNotSupported
+from textual.binding import Binding, BindingType
+from textual.geometry import Size
+from textual.message import Message
+from textual.screen import Screen
+from textual.widgets import Input, Static
+
+from hsmctl.app.setup.dialog import SKIP, Question
+from hsmctl.base.errors import HsmctlError, Interrupted
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import printable
+
+if TYPE_CHECKING:
+    from hsmctl.base.settings import Settings
+    from hsmctl.cli.session import Session
+    from hsmctl.connection import Connection
+
+
+class _Told(Message):
+    def __init__(self, mark: Mark, text: str, fix: str) -> None:
+        super().__init__()
+        self.result = mark, text, fix
+
+
+class _Asked(Message):
+    def __init__(self, question: Question) -> None:
+        super().__init__()
+        self.question = question
+
+
+class SetupScreen(Screen[str | HsmctlError]):
+    """Returns the name of the saved context, or the error that kept it from being saved."""
+
+    COMPONENT_CLASSES: ClassVar[set[str]] = set(ROLES)
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("enter,ctrl+j", "submit", priority=True),
+        Binding("escape", "skip"),
+        Binding("pageup", "scroll(1)", priority=True),
+        Binding("pagedown", "scroll(-1)", priority=True),
+        Binding("ctrl+c", "app.quit", priority=True),
+    ]
+    can_ask = True
+
+    def __init__(self, command: Session, wanted: SetupWanted) -> None:
+        super().__init__()
+        self._command = command
+        self._wanted = wanted
+        self._results: list[tuple[Mark, str, str]] = []
+        self._question: Question | None = None
+        self._answer: Future[str | None] = Future()
+        """None ends the service's thread."""
+        self._has_closed = False
+        self._context_name = ""
+        self._has_ended = False
+        self._pages_back = 0
+        self._transcript = Detail(classes="said")
+        self._typed = Input(compact=True)
+        self._keys = Static(id="keys")
+
+    def compose(self) -> ComposeResult:
+        """What was found, the open question, and the keys."""
+        yield Panel("Connect to AWS", self._transcript, self._typed, note="as hsmctl config setup")
+        yield self._keys
+
+    def on_mount(self) -> None:
+        """Start the service."""
+        self._draw()
+        self._set_up()
+
+    def on_unmount(self) -> None:
+        """Let the service end at its next question."""
+        self._has_closed = True
+        if not self._answer.done():
+            self._answer.set_result(None)
+
+    def ask(self, question: Question) -> str:
+        """Runs on the service's thread."""
+        self._answer = Future()
+        typed = None
+        if not self._has_closed and self.post_message(_Asked(question)):
+            typed = self._answer.result()
+        if typed is None:
+            raise Interrupted("setup", "interrupted")
+        return typed
+
+    def tell(self, mark: Mark, text: str, fix: str = "") -> None:
+        """Runs on the service's thread."""
+        self.post_message(_Told(mark, text, fix))
+
+    def action_submit(self) -> None:
+        """Answer the question; at the end, go on to the clusters."""
+        if self._has_ended:
+            self.dismiss(self._context_name)
+        else:
+            self._reply(self._typed.value)
+
+    def action_skip(self) -> None:
+        """Leave the question unanswered."""
+        self._reply(SKIP)
+
+    def action_scroll(self, pages: int) -> None:
+        """Show earlier or later lines."""
+        self._pages_back = max(0, self._pages_back + pages)
+        self._transcript.update()
+
+    def _reply(self, typed: str) -> None:
+        if self._question is not None:
+            self._question = None
+            self._answer.set_result(typed)
+            self._draw()
+
+    @on(_Told)
+    def _add_result(self, told: _Told) -> None:
+        self._results.append(told.result)
+        self._draw()
+
+    @on(_Asked)
+    def _show_question(self, asked: _Asked) -> None:
+        self._question = asked.question
+        self._typed.value = ""
+        self._draw()
+
+    @work(description="")
+    async def _set_up(self) -> None:
+        try:
+            await wait_for(start(self._run_service))
+        except HsmctlError as error:
+            if not self._context_name:
+                self.dismiss(error)
+                return
+            self.tell(Mark.BAD, str(error), error.hint)
+        self._has_ended = True
+        self._draw()
+
+    def _run_service(self) -> None:
+        from hsmctl.app.setup.service import Setup
+
+        service = Setup(self, self._wanted.answers, self._connect, self._command.environ)
+        for mark, text, fix in service.run(self._wanted.flags, self._note_context).outcome():
+            self.tell(mark, text, fix)
+
+    def _note_context(self, connection: Connection) -> None:
+        self._context_name = connection.context.name
+
+    def _connect(self, settings: Settings) -> Connection:
+        """A profile that may ask at the terminal signs in while the screen is put aside."""
+        connection = self._command.connected(settings)
+        if self._wanted.prompts:
+            suspension = ExitStack()
+            with suppress(SuspendNotSupported):
+                self.app.call_from_thread(suspension.enter_context, self.app.suspend())
+            try:
+                connection.account.caller()
+            finally:
+                self.app.call_from_thread(suspension.close)
+        connection.ask = password_asker(self.app)
+        return connection
+
+    def _draw(self) -> None:
+        self._pages_back = 0
+        self._transcript.draw(self._lines)
+        self._typed.display = self._question is not None
+        keys = {"^c": "Quit"}
+        if self._question is not None:
+            self._typed.focus()
+            keys = {"enter": "Answer", "esc": "Skip", "pgup": "Scroll", **keys}
+        elif self._has_ended:
+            keys = {"enter": "Open the clusters", "pgup": "Scroll", **keys}
+        self._keys.update(key_line(keys))
+
+    def _lines(self, room: Size) -> list[Spans]:
+        """The last lines that fit, unless the user has scrolled."""
+        lines = [line for result in self._results for line in _result_lines(*result, room.width)]
+        if self._question is not None:
+            question_at = len(lines)
+            lines.append(())
+            for text in self._question.introduction:
+                is_choice = text.startswith(" ")
+                parts = [printable(text)] if is_choice else wrap_text(printable(text), room.width)
+                lines += [((part, TextRole.PLAIN),) for part in parts]
+            lines += [((part, TextRole.STRONG),) for part in wrap_text(printable(self._question.prompt), room.width)]
+        elif not self._has_ended:
+            lines.append((sign(Mark.PENDING), SPACE, ("Working", TextRole.MUTED)))
+        page = max(1, room.height)
+        if self._question is not None:  # it stands directly above its field
+            lines[question_at:question_at] = [()] * (page - len(lines))
+        self._pages_back = min(self._pages_back, (len(lines) - 1) // page)
+        end = max(page, len(lines) - self._pages_back * page)
+        return lines[end - page : end]
+
+
+def _result_lines(mark: Mark, text: str, fix: str, width: int) -> Iterator[Spans]:
+    first, *more = wrap_text(printable(text), width - 2) or [""]
+    yield sign(mark), SPACE, (first, TextRole.PLAIN)
+    yield from (((f"  {line}", TextRole.PLAIN),) for line in more)
+    if fix:
+        yield from (((f"  {line}", TextRole.MUTED),) for line in wrap_text(printable(f"next: {fix}"), width - 2))

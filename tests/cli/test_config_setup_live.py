@@ -1,0 +1,142 @@
+"""`config setup` on a lab that is reached as AWS is: two client hosts, and two crypto users with keys."""
+
+import os
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+
+import pytest
+from support.forked_runs import data, hsmctl
+from support.lab.rehearsal import rehearsal
+
+from hsmctl.app.setup.dialog import Answers
+from hsmctl.app.setup.service import Setup
+from hsmctl.base.errors import ExitCode, Interrupted
+from hsmctl.base.secret import SourceKind
+from hsmctl.base.settings import Flags
+from hsmctl.base.settings.loader import read
+from hsmctl.connection import Connection
+from hsmctl.net.io.aws_network import AwsNetwork
+from hsmctl.net.rules.aws_query import NetworkFailure
+
+pytestmark = pytest.mark.xdist_group("config-setup")
+OPS_CU = "file:lab/secrets/ops_cu"
+BILLING = "file:billing.pin"
+
+
+@pytest.fixture(scope="module")
+def lab():
+    with rehearsal("--hsms 2 --seed-keys 1 --clients 2 --delay 0") as lab:
+        hsmctl(f"user create billing --role crypto-user --sink {BILLING}")
+        hsmctl(f"config set passwords.billing {BILLING}")
+        hsmctl("key generate AES --label invoices --crypto-user billing")
+        (lab.folder / "wrong.pin").write_text("not-the-password")
+        (lab.folder / "wrong.pin").chmod(0o600)
+        yield lab
+
+
+@pytest.fixture
+def path(lab, tmp_path, monkeypatch):
+    monkeypatch.setenv("HSMCTL_CONFIG", str(tmp_path / "config.toml"))
+    monkeypatch.setenv("HSMCTL_STATE_HOME", str(tmp_path / "state"))
+    monkeypatch.delenv("HSMCTL_CONTEXT")
+    return tmp_path / "config.toml"
+
+
+@dataclass
+class Script:
+    """Answers in their order, each after a word of its question; at their end, Ctrl-C."""
+
+    answers: list
+    can_ask: bool = True
+    told: list = field(default_factory=list)
+
+    def ask(self, question):
+        if not self.answers:
+            raise Interrupted(question.text)
+        word, answer = self.answers.pop(0)
+        assert word in question.text, self.told
+        return answer
+
+    def tell(self, mark, text, fix=""):
+        self.told.append(f"{mark.glyph} {text}")
+
+
+def set_up(*answers, outside=()):
+    script = Script(list(answers))
+
+    def connect(settings):
+        return Connection(settings, pytest.fail, outside=dict(outside))
+
+    result = Setup(script, Answers(), connect, os.environ).run(Flags(), lambda _: None)
+    assert not script.answers
+    return result, "\n".join(script.told)
+
+
+def test_options_alone_lead_to_a_check_of_all_keys(lab, path):
+    sources = f"--password-source ops_cu={OPS_CU} --password-source Billing={BILLING}"
+    result = data(f"config setup --host app1 {sources} --test-passwords")
+    assert [check["all_keys"] for check in result["checks"]] == [True]
+    assert result["omissions"] == []
+    context = read(path)["prod"]
+    assert context.read_only
+    assert context.account_id == lab.settings["account_id"]
+    assert context.clients[0].source == lab.settings["clients"][0]["source"]
+    assert context.customer_ca.read_text() == (lab.folder / "lab/ca/customer-ca.pem").read_text()
+
+
+def test_an_interrupted_setup_goes_on_and_tries_no_password_unasked(path):
+    with pytest.raises(Interrupted):
+        set_up(("Which", "1"), ("of ops_cu", "hunter2"), ("of ops_cu", "file:wrong.pin"), ("Test", "y"))
+    assert read(path)["prod"].clients[0].name == "app1"
+    assert read(path)["prod"].password is None
+
+    result, told = set_up(
+        ("Which", ""), ("of ops_cu", OPS_CU), ("Test", ""), ("billing", "file:wrong.pin"), ("Test", "n")
+    )
+    assert "hunter2" not in told
+    assert result.exit_code == ExitCode.OK  # a refused login would make the check incomplete
+    assert not result.checks[0].all_keys
+    assert ["No password of billing was tried" in omission.says for omission in result.omissions] == [True]
+
+    before = path.read_text()
+    result, _ = set_up(("Which", "app2"), ("Log in as ops_cu, billing", "n"))
+    assert result.exit_code == ExitCode.OK
+    assert path.read_text().startswith(before)
+    assert [client.name for client in read(path)["prod"].clients] == ["app1", "app2"]
+
+
+def test_a_missing_permission_costs_the_proposal_of_hosts(path):
+    denial = NetworkFailure(action="ec2:DescribeNetworkInterfaces", why="denied", denied=True)
+    network = SimpleNamespace(calls=0, read=lambda _: denial, instance_names=lambda *_: denial)
+    result, told = set_up(("SSH name", "app1"), ("ops_cu", "skip"), ("billing", ""), outside={AwsNetwork: network})
+    assert "ec2:DescribeNetworkInterfaces" in told
+    assert [omission.says for omission in result.omissions] == [
+        "The keys of ops_cu are only counted",
+        "The keys of billing are only counted",
+    ]
+
+
+def test_an_option_that_does_not_work_fails_the_run(path):
+    ended = hsmctl(f"config setup --password-source nobody={BILLING}", (ExitCode.PARTIAL,))
+    assert "no working client host" in ended.err
+    assert "hunter2" not in hsmctl("config setup --password-source ops_cu=hunter2", (ExitCode.USAGE,)).text
+    assert not read(path)["prod"].clients
+
+
+@pytest.mark.slow
+def test_a_new_cluster_does_not_get_the_passwords_and_hosts_of_the_first(lab, path, monkeypatch):
+    set_up(("Which", "app1"), ("ops_cu", OPS_CU), ("Test", "y"), ("billing", BILLING), ("Test", "y"))
+    with monkeypatch.context() as operator:
+        operator.setenv("HSMCTL_CONFIG", str(lab.config))
+        hsmctl("lab fault inject backup-taken")
+        backup = hsmctl("backup list -o name -c prod").out.split()[0]
+        hsmctl(f"cluster create --from-backup {backup} --tag Name=copy -c prod")
+        hsmctl("cluster scale copy --to 2 -c prod")
+        hsmctl("client add app2 --cluster copy --allow-switch test -c prod")
+
+    answers = [("Which", ""), ("Which", "app2"), ("Log in as", "y"), ("ops_cu", OPS_CU), ("Test", "y"), ("billing", "")]
+    result, _ = set_up(*answers)
+    (section,) = read(path)["prod"].cluster.values()
+    assert section.clients == ("app2",)
+    assert section.passwords["billing"].kind is SourceKind.PROMPT
+    assert [check.all_keys for check in result.checks] == [True, False]
