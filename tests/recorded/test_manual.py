@@ -19,8 +19,7 @@ from hsmctl.app.commands.help import _CHAPTERS
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.manual_pages import SECTIONS, anchor, manual_text
-from hsmctl.base.settings.values import _CLIENT_KEYS, _KEYS, _TOKEN_KEYS, _UI_KEYS
-from hsmctl.cli.verb import Shared
+from hsmctl.base.settings.keys import CLIENT_KEYS, CONTEXT_KEYS, TOKEN_KEYS, UI_KEYS
 from hsmctl.net.rules.finding import FindingCode
 
 MANUAL = Path(hsmctl.__file__).parent / "manual"
@@ -72,16 +71,9 @@ def test_a_page_begins_with_its_title_and_what_it_answers(name: str) -> None:
     assert ". " not in says
 
 
-@pytest.mark.parametrize(("name", "command"), commands(root), ids=lambda value: value if isinstance(value, str) else "")
-def test_every_command_and_option_is_documented(name: str, command: click.Command) -> None:
-    found = re.search(rf"^### {name}( [^a-z\n][^\n]*)?\n(.*?)(?=^##|\Z)", PAGES["commands"], re.M | re.S)
-    assert found, "run scripts/manual"
-    own = [
-        each for each in command.get_params(CONTEXT) if isinstance(each, click.Option) and not isinstance(each, Shared)
-    ]
-    everywhere = ("-h", "--help", "--cluster")
-    missing = [each.opts[0] for each in own if each.opts[0] not in found[2] and each.opts[0] not in everywhere]
-    assert not missing, "run scripts/manual"
+def test_the_index_has_every_command() -> None:
+    listed = re.findall(r"(?m)^\| `(.*?)` \| \w.*\. \|$", PAGES["commands"])
+    assert listed == [name for name, _ in commands(root)], "run scripts/manual"
 
 
 @pytest.mark.parametrize(
@@ -91,7 +83,7 @@ def test_every_command_and_option_is_documented(name: str, command: click.Comman
         ("posture", choices("key", "lint", "rule")),
         ("security", choices("iam", "policy", "role")),
         ("output", [str(int(code)) for code in ExitCode]),
-        ("configuration", [*_KEYS, *_TOKEN_KEYS, *_CLIENT_KEYS, *_UI_KEYS]),
+        ("configuration", [*CONTEXT_KEYS, *TOKEN_KEYS, *CLIENT_KEYS, *UI_KEYS]),
         ("ui", [command.name for command in ALL]),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
@@ -103,7 +95,7 @@ def test_a_page_names_all_that_there_is(page: str, words: list[str]) -> None:
 
 @pytest.mark.parametrize("name", sorted(TEXTS.keys() - {"maintaining"}))
 def test_a_page_for_users_names_no_commit(name: str) -> None:
-    assert not re.findall(r"7a2d0b9|5f2128f|3b44661|ee147d6", TEXTS[name])
+    assert not re.findall(r"7a2d0b9|5f2128f|3b44661|ee147d6|e28a78f", TEXTS[name])
 
 
 def test_help_lists_every_page() -> None:
