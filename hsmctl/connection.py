@@ -6,7 +6,7 @@ is first used, because boto3, paramiko and SQLite take long to load. Tests put f
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from copy import copy
 from dataclasses import dataclass, field, replace
@@ -628,17 +628,6 @@ class Connection:
             return context
         cluster_id = _id_of(cluster)
         return next((token for token in context.tokens if token.cluster == cluster_id and token.user), context)
-
-    def further_logins(self, cluster: Cluster | str | None, without: Collection[str] = ()) -> tuple[Login, ...]:
-        """The other crypto users whose keys a sync check lists, apart from those in `without`."""
-        context = self.context_of(cluster)
-        users = dict.fromkeys(user.lower() for user in context.crypto_users)
-        sources = {user: context.passwords.get(user, Source(SourceKind.PROMPT)) for user in users}
-        return tuple(
-            _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster))
-            for user, source in sources.items()
-            if user not in (context.user.lower(), *without)
-        )
 
     def checking_source(self, cluster_id: str, user: str) -> Source | None:
         """Where a listing of a cluster's keys reads the password of a crypto user; None if no setting says."""

@@ -122,16 +122,16 @@ class IntegrationPlans(Service):
     def _placed(self, one: Integration, options: IntegrationOptions) -> Integration:
         replica = find_replicas(self.connection, options.cluster, options.token)[0]
         entry = self.connection.login_entry(replica)
-        token = entry.name if isinstance(entry, TokenEntry) else ""
+        token = "" if replica.is_single_hsm else replica.name
         if (replica.cluster_id or token) == (one.cluster_id or one.token):
             return one
         user = options.crypto_user or entry.user
         module = options.module
         one = replace(one, cluster_id=replica.cluster_id, token=token, crypto_user=user, module=module, token_slot=None)
         one = replace(one, token_variables=())
-        if not isinstance(entry, TokenEntry):
+        if not token:
             return replace(one, token_label=one.name, variables={"SOFTHSM2_CONF": f"{one.lab_folder}/softhsm2.conf"})
-        if replica.cluster_id:
+        if replica.cluster_id or not isinstance(entry, TokenEntry):
             return one
         return replace(one, module=module or entry.module, token_slot=entry.slot)
 

@@ -9,6 +9,7 @@ from functools import cached_property
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Ok
@@ -29,6 +30,7 @@ from hsmctl.key.keys import Keys
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
+from hsmctl.token.replicas import missing_setting, no_token_error
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
@@ -45,13 +47,23 @@ SECONDS = 60.0
 
 
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
-    """The HSMs of a cluster of the lab, or one token of the context."""
+    """The HSMs of a cluster of the lab, one token of the context, or the token that a cluster has without an entry."""
     if connection.context.conveniences.hsms_are_tokens and not token:
         if hsms := connection.replicas(connection.account.only(cluster or None)):
             return hsms
         raise Conflict("no HSM available", "the cluster has no HSM", Command("hsm add", cluster=SAME_CLUSTER))
-    known = connection.token_replicas()
+    context = connection.context
+    if is_id(token) and not cluster and all(entry.name != token for entry in context.tokens):
+        cluster = token
+    if not (cluster or token or context.tokens):
+        if not context.cluster and (missing := missing_setting(context)):
+            raise no_token_error(context, None, missing)
+        cluster = connection.account.only(None).cluster_id
     cluster_id = connection.account.only(cluster).cluster_id if cluster else ""
+    has_entry = any(entry.cluster == cluster_id for entry in context.tokens)
+    if cluster_id and not (has_entry or context.conveniences.hsms_are_tokens):
+        return (connection.replica(cluster_id, cluster_id),)
+    known = connection.token_replicas()
     found = [each for each in known if cluster_id in ("", each.cluster_id)]
     # The contexts of two operators can have different names for the token of one cluster.
     found = [each for each in found if token in ("", each.name)] or (found if cluster else [])
@@ -176,11 +188,7 @@ class ServiceKeys:
         """Whether the keys are on every HSM. Of a cluster that is reached as one token, only cloudhsm-cli knows."""
         yield from (presence_finding(identity, self.readings) for identity in identities)
         first = self.replicas[0]
-        if (
-            identities
-            and first.cluster_id
-            and any(entry.name == first.name for entry in self.connection.context.tokens)
-        ):
+        if identities and first.cluster_id and not first.is_single_hsm:
             try:
                 yield from self._coverage(identities)
             except HsmctlError as error:

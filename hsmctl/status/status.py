@@ -36,6 +36,7 @@ from hsmctl.status.rules.starting import hsms_without_metrics
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_unread_work, once_each
 from hsmctl.status.unfinished import UnfinishedWorkFinder
+from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -147,6 +148,7 @@ class StatusChecks(Service):
                 at=now,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 checked_users=self.connection.context_of(cluster).checked_users,
+                accepted_users=required_users(self.connection.context_of(cluster)).accepted,
                 open_operations=_operations_of(cluster.cluster_id, journal),
                 actions=value_or(journal, _Journal((), {})).actions.get(cluster.cluster_id, EarlierActions()),
                 has_client_hosts=has_client_host(self.connection.context_of(cluster)),

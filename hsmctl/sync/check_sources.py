@@ -13,7 +13,8 @@ from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token, names_aws
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.request import EACH_HSM, LAB_NODE, SyncRequest
-from hsmctl.token.replicas import cluster_tokens, no_entry, no_token_error
+from hsmctl.sync.rules.required_keys import RequiredUsers
+from hsmctl.token.replicas import cluster_tokens
 
 _LEAVE_OUT = "leave out --replica, --deep, --require, --min-copies and the baseline options"
 
@@ -87,7 +88,6 @@ def _compares_tokens(context: Context, cluster_id: str | None) -> bool:
     return cluster_id is None or any(token.cluster in ("", cluster_id) for token in context.tokens)
 
 
-def check_has_token(context: Context, cluster_id: str) -> None:
-    """Refuse a check of a cluster that would read only tokens, none of which is the cluster's."""
-    if not (context.conveniences.hsms_are_tokens or cluster_tokens(context, cluster_id)):
-        raise no_token_error(context, cluster_id, no_entry(cluster_id))
+def required_users(context: Context) -> RequiredUsers:
+    """Whose keys the settings of one cluster want listed."""
+    return RequiredUsers.of(context.checked_users, context.count_only_users)

@@ -13,17 +13,20 @@ from typing import Protocol
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import within
+from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER, set_token_cluster
 from hsmctl.connection import Connection, Service
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.check_sources import Sources, check_has_token, choose_sources
+from hsmctl.sync.check_sources import Sources, choose_sources, required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
+from hsmctl.sync.rules.copies import tokens_to_count
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.history import past_comparison, past_evidence
@@ -36,6 +39,7 @@ from hsmctl.sync.rules.result import (
     comparison_result,
     evidence_result,
     with_clusters,
+    with_listed_keys,
     with_requirements,
 )
 from hsmctl.sync.rules.situation import READING_FAILED
@@ -100,7 +104,7 @@ class KnownTarget:
         if all_tokens or self.known_cluster is None:
             replicas = self.connection.token_replicas()
         else:
-            replicas = self.connection.replicas(self.known_cluster)
+            replicas = self.connection.key_replicas(self.known_cluster)
         if not replicas:
             fix = Command("hsm list", cluster=SAME_CLUSTER)
             raise Conflict("the keys cannot be read", "the cluster has no ACTIVE HSM", fix)
@@ -125,10 +129,18 @@ class SyncChecks(Service):
         if not sources.compares:
             return self._evidence(target, request, sources.levels)
         result = self.compare(target, request, on_progress)
-        if not sources.levels:
-            return with_requirements(result, request.requirements, self._further_users(result.report))
-        result = with_requirements(result, request.requirements, ())
-        return self._with_clusters(result, target, request, sources.levels)
+        requirements = request.requirements
+        replicas = [reading.replica for reading in result.report.readings]
+        if requirements.listed_keys:  # evidence that follows lists the keys of its clusters itself
+            result = self._with_listed_keys(result, () if sources.levels else replicas)
+        if sources.levels:
+            listed_keys = Requirements(listed_keys=requirements.listed_keys)
+            result = self._with_clusters(
+                result, target.clusters, target, replace(request, requirements=listed_keys), sources.levels
+            )
+        elif tokens := tokens_to_count(replicas, requirements.copies):
+            result = self._with_hsms_counted(result, tokens, target, request)
+        return with_requirements(result, requirements)
 
     def compare(
         self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object] = lambda _: None
@@ -136,17 +148,18 @@ class SyncChecks(Service):
         """Compare HSMs or tokens over PKCS#11. Time at a password prompt does not count."""
         began = self.clock.monotonic() - target.age()
         sources = choose_sources(self.context, request, target.cluster_id)
-        if target.cluster_id and request.reads_tokens and not request.names:
-            check_has_token(self.context, target.cluster_id)
         replicas = within(
             lambda: target.replicas(request.names, all_tokens=sources.all_tokens),
             "AWS",
             clock=self.clock,
             deadline=began + (request.seconds or request.shortest_seconds),
         )
+        self._check_can_count(tokens_to_count(replicas, request.requirements.copies))
         nonce = self.nonce(request)
         on_progress(replicas)
         limit = request.seconds or max(request.shortest_seconds, comparison_seconds(len(replicas), deep=request.deep))
+        if request.seconds is None and all(replica.cluster_id and not replica.is_single_hsm for replica in replicas):
+            limit = max(limit, EVIDENCE_SECONDS)  # each is read through a client host, and as several users
         memory = Memory()
         if cluster_id := only_cluster(replicas):
             memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
@@ -207,19 +220,19 @@ class SyncChecks(Service):
         return report
 
     def read_each_hsm(
-        self, cluster: Cluster, host: str | None = None, *, seconds: float, absent_users: Collection[str] = ()
+        self, cluster: Cluster, host: str | None = None, *, seconds: float, may_prompt: bool = False
     ) -> ComparisonResult:
         """Compare the HSMs of a real cluster through a client host.
 
         Raises:
             HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
         """
-        checks = self.use(ReplicaCliChecks)
-        logins = checks.logins(cluster, absent_users)
+        if may_prompt:
+            self.use(KeyListings).ask_passwords(cluster.cluster_id)
         deadline = self.clock.monotonic() + seconds
         memory = self.use(EvidenceChecks).recall(cluster)
         try:
-            report = checks.check(cluster, host, logins, memory, deadline)
+            report = self.use(ReplicaCliChecks).check(cluster, host, memory, deadline, may_prompt=may_prompt)
         except HsmctlError as error:
             details = {READING_FAILED: str(error)}
             failure = Observation(at=self.clock.now(), scope=Scope(), details=details, is_private=True)
@@ -247,22 +260,59 @@ class SyncChecks(Service):
         deadline = began + (request.seconds or each_hsm_seconds(len(cluster.active_hsms)))
         try:
             seconds = (deadline - self.clock.monotonic()) * _PART_FOR_HSMS
-            result = self.read_each_hsm(cluster, request.client, seconds=seconds)
+            result = self.read_each_hsm(cluster, request.client, seconds=seconds, may_prompt=True)
         except HsmctlError as error:
             return replace(self._evidence(target, request, sources.levels), not_read=error)
-        return with_requirements(result, request.requirements, self.connection.context_of(cluster).checked_users)
+        if request.requirements.listed_keys:
+            result = self._with_listed_keys(result, [reading.replica for reading in result.report.readings])
+        return with_requirements(result, request.requirements)
+
+    def _with_listed_keys(self, result: ComparisonResult, replicas: Sequence[Replica]) -> ComparisonResult:
+        cluster_ids = dict.fromkeys(replica.cluster_id for replica in replicas if replica.cluster_id)
+        required = {cluster_id: required_users(self.connection.context_of(cluster_id)) for cluster_id in cluster_ids}
+        return with_listed_keys(result, required)
+
+    def _check_can_count(self, tokens: Sequence[Replica]) -> None:
+        """Refuse --min-copies for a token whose HSMs no client host can report on."""
+        for token in tokens:
+            why = f"{token.name} shows all HSMs of a cluster as one token"
+            if not token.cluster_id:
+                raise UsageError("--min-copies cannot count HSMs", why, set_token_cluster(token.name))
+            if not self.connection.host_names(token.cluster_id):
+                raise UsageError("--min-copies cannot count HSMs", f"{why}, and no client host serves it", ADD_CLIENT)
+
+    def _with_hsms_counted(
+        self, result: ComparisonResult, tokens: Sequence[Replica], target: Target, request: SyncRequest
+    ) -> ComparisonResult:
+        """Add the evidence that shows on how many HSMs the keys of these tokens are."""
+        cluster_ids = dict.fromkeys(token.cluster_id for token in tokens)
+        result = self._with_clusters(
+            result,
+            lambda: [self.account.anywhere(cluster_id) for cluster_id in cluster_ids],
+            target,
+            replace(request, requirements=Requirements()),
+            frozenset(EvidenceLevel),
+        )
+        if result.exit_code is ExitCode.OK and any(cluster.report.evidence.keys is None for cluster in result.clusters):
+            why = "no client host has listed the keys"
+            raise UsageError("--min-copies cannot count HSMs", why, ADD_CRYPTO_USER)
+        return result
 
     def _with_clusters(
-        self, result: ComparisonResult, target: Target, request: SyncRequest, levels: frozenset[EvidenceLevel]
+        self,
+        result: ComparisonResult,
+        find_clusters: Callable[[], Sequence[Cluster]],
+        target: Target,
+        request: SyncRequest,
+        levels: frozenset[EvidenceLevel],
     ) -> ComparisonResult:
         """Add the evidence of the clusters behind the tokens, as far as it can be read."""
         deadline = self._deadline(target, request)
         aws_deadline = deadline or self.clock.monotonic() + EVIDENCE_SECONDS
-        requirements = Requirements(listed_keys=request.requirements.listed_keys)
         clusters = []
         try:
-            for cluster in within(target.clusters, "AWS", clock=self.clock, deadline=aws_deadline):
-                cluster_result = self._cluster_result(cluster, levels, request.client, requirements, deadline)
+            for cluster in within(find_clusters, "AWS", clock=self.clock, deadline=aws_deadline):
+                cluster_result = self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
                 clusters.append(cluster_result)
         except HsmctlError as error:
             return with_clusters(result, clusters, error)
@@ -277,19 +327,15 @@ class SyncChecks(Service):
         deadline: float | None,
     ) -> EvidenceResult:
         report = self.check_cluster(cluster, levels, host, deadline)
-        return evidence_result(cluster, levels, report, requirements, self.connection.context_of(cluster).checked_users)
+        return evidence_result(
+            cluster, levels, report, requirements, required_users(self.connection.context_of(cluster))
+        )
 
     def _deadline(self, target: Target, request: SyncRequest) -> float | None:
         """The monotonic time by which the evidence must be read; None for a command without a time limit."""
         if request.seconds is None and not request.in_background:
             return None
         return self.clock.monotonic() + (request.seconds or EVIDENCE_SECONDS) - target.age()
-
-    def _further_users(self, report: Report) -> tuple[str, ...]:
-        """The `crypto_users` of the compared clusters."""
-        cluster_ids = {reading.replica.cluster_id for reading in report.readings} - {""}
-        contexts = map(self.connection.context_of, cluster_ids)
-        return tuple(user for context in contexts for user in context.crypto_users)
 
     def _remember_comparison(self, result: ComparisonResult, memory: Memory) -> None:
         """Store the joined verdict, unless no replica was read."""

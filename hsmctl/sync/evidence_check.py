@@ -30,6 +30,7 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Sighting
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -400,8 +401,9 @@ class EvidenceChecks(Service):
         listings = self.use(KeyListings)
         listing = listings.through(console, logins, deadline=listing_deadline, after_listing=read_enforcement)
         evidence = replace(_with_listing(evidence, listing), enforcement=enforcement)
+        excused = {*absent_users, *required_users(self.connection.context_of(evidence.cluster_id)).accepted}
         for user, error in listing.errors.items():
-            if user in absent_users:
+            if user in excused:
                 continue
             if isinstance(error, Denied) or user in logins.left_out.errors:
                 evidence = self._denied(evidence, user, error)

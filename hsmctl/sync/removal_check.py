@@ -108,9 +108,6 @@ class _Search:
         self._cluster = cluster
         self._leaving = leaving
         self._lists_keys = service.reads_keys(cluster)
-        context = service.connection.context_of(cluster)
-        users = map(str.lower, context.crypto_users)
-        self._typed_users = [user for user in users if not is_stored(context.passwords.get(user))]
         self._users_by_hsm: Mapping[str, Sequence[HsmUser]] = {}
         self._failure = ""
         self._obstacle = ""
@@ -205,9 +202,7 @@ class _Search:
             if Topic.USERS in topics and evidence.users is not None:
                 self._users_by_hsm = checks.users(self._cluster, seconds=_SECONDS)
             if Topic.KEYS in topics and not self._obstacle:
-                self._service.use(SyncChecks).read_each_hsm(
-                    self._cluster, seconds=_SECONDS, absent_users=self._typed_users
-                )
+                self._service.use(SyncChecks).read_each_hsm(self._cluster, seconds=_SECONDS)
         except HsmctlError as error:
             self._obstacle = joined(": ", (str(error), error.hint))
 

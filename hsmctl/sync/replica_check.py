@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import FanOut, each, late
 from hsmctl.base.settings.hints import NAMES, config_set
@@ -25,9 +25,10 @@ from hsmctl.connection import Service
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.further_users import FurtherUsers
 from hsmctl.sync.key_coverage import KeyCoverage
 from hsmctl.sync.rules.history import scope
-from hsmctl.sync.rules.replicas.comparison import Report, compare, only_cluster
+from hsmctl.sync.rules.replicas.comparison import Report, compare, only_cluster, with_key_scopes
 from hsmctl.sync.rules.replicas.comparison_findings import ListedKeys, listed_by_name, observe_hsms, observe_tokens
 from hsmctl.sync.rules.replicas.confirmation import (
     KeyOnReplica,
@@ -40,9 +41,10 @@ from hsmctl.sync.rules.replicas.confirmation import (
     with_new_keys,
     with_proofs,
 )
+from hsmctl.sync.rules.replicas.user_keys import joined
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
-from hsmctl.token.rules.key import Identity
+from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.proof import NONCE_BYTES, USED, USES_PER_SECOND, ProofPermission, refusals, refused, usable
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.signature_checks import Signatures
@@ -52,7 +54,7 @@ if TYPE_CHECKING:
 
 _logger = logging.getLogger(__name__)
 MAX_READS = 3
-"""How often one check can read the same replica."""
+"""How often one check can read the same replica as the same user."""
 
 
 class ReplicaChecks(Service):
@@ -91,7 +93,7 @@ class ReplicaChecks(Service):
         deadline = self.clock.monotonic() + seconds
 
         def read(replica: Replica) -> Inventory:
-            return self.read(replica, logins, deadline, nonce)
+            return self.read(replica, logins.get(replica.name), deadline, nonce)
 
         for replica, outcome in each(replicas, read, clock=self.clock, deadline=deadline):
             yield Reading(replica, outcome)
@@ -104,19 +106,26 @@ class ReplicaChecks(Service):
         return {replica.name: self.connection.login(replica) for replica in replicas if not replica.absent}
 
     def read(
-        self, replica: Replica, logins: Mapping[str, Login], deadline: float, nonce: bytes | None = None
+        self,
+        replica: Replica,
+        login: Login | None,
+        deadline: float,
+        nonce: bytes | None = None,
+        *,
+        seen: Collection[Key] = (),
+        skip_unreadable: bool = False,
     ) -> Inventory:
-        """Read one replica.
+        """Read one replica as one user; an absent one has no login. Keys that another user has `seen` are not used.
 
         Raises:
             HsmctlError: why it could not be read.
         """
-        if replica.absent:
+        if login is None:
             raise Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
-        with self.connection.tokens.open(replica, logins[replica.name], deadline) as token:
+        with self.connection.tokens.open(replica, login, deadline) as token:
             if nonce:
-                return self._prove(token, replica, nonce, deadline)
-            return token.inventory()
+                return self._prove(token, replica, login, nonce, deadline, seen)
+            return token.inventory(skip_unreadable=skip_unreadable)
 
     def signatures(self, nonce: bytes) -> Signatures:
         """The verifier for proofs that were made with this nonce."""
@@ -132,15 +141,17 @@ class ReplicaChecks(Service):
         on_reading: Callable[[Reading], object] = lambda _: None,
         every_hsm: bool = True,
     ) -> Report:
-        """Compare replicas. A difference is reported only if it was seen twice.
+        """Compare replicas, those of clusters as all their crypto users. A difference must be seen twice.
 
         With a nonce, the keys that may be used are used. `on_reading` gets the first reading of each replica.
         Without `every_hsm`, the replicas may be only some HSMs of their cluster.
         """
         logins = self.logins(replicas)
+        further_users = FurtherUsers(self.connection, replicas, logins)
         began = self.clock.monotonic()
         deadline = began + seconds
-        run = _Check(self, replicas, logins, deadline, nonce)
+        further_users.read_ahead(deadline)
+        run = _Check(self, replicas, logins, further_users, deadline, nonce)
         fan = FanOut(replicas, lambda replica: run.read(replica, nonce), self.clock)
         seen_twice: frozenset[KeyOnReplica] = frozenset()
         for moment in (began + seconds / 2, deadline):
@@ -151,7 +162,8 @@ class ReplicaChecks(Service):
                     run.foresee(reading)
             seen_twice |= run.confirmed(seen_twice)
         report = self.with_new_keys(standing(run.report(), seen_twice), memory, {})
-        users = [login.user for login in logins.values()][:1]
+        report = with_key_scopes(report, further_users.key_scopes(report.readings), further_users.failures())
+        users = [user for key_scope in report.key_scopes.values() for user in key_scope.listed_by]
         listed = None
         if only_cluster(replicas) and users and all(replica.is_single_hsm for replica in replicas):
             listed = listed_by_name(report, users[0])
@@ -206,22 +218,28 @@ class ReplicaChecks(Service):
         lost = once_held(report, sighted, checks)
         return {identity: time for identity, time in times.items() if identity not in lost}
 
-    def _prove(self, token: Token, replica: Replica, nonce: bytes, deadline: float) -> Inventory:
+    def _prove(
+        self, token: Token, replica: Replica, login: Login, nonce: bytes, deadline: float, seen: Collection[Key]
+    ) -> Inventory:
         """Read the inventory and use the keys that may be used. Which ones is decided before the first use.
 
         Raises:
             Unreachable: there is too little time to use all of them.
         """
-        if self.permission.everything:
+        if self.permission.everything and not seen:
             return token.prove(nonce)
         inventory = token.prove(nonce, only=())
+        seen_keys = {key.answering(None) for key in seen}
+        unseen = usable(
+            replace(inventory, keys=tuple(key for key in inventory.keys if key.answering(None) not in seen_keys))
+        )
         without_quorum = frozenset[Identity]()
-        if "cloudhsm" in replica.address:
-            without_quorum = self.use(KeyCoverage).without_quorum(
-                replica, self.connection.login(replica), usable(inventory)
-            )
+        if "cloudhsm" in replica.address and unseen:
+            without_quorum = self.use(KeyCoverage).without_quorum(replica, login, unseen)
         reasons = refusals(replica, inventory, self.permission, _verifier().certify, without_quorum)
-        allowed = usable(inventory) - set(reasons)
+        allowed = unseen - set(reasons)
+        if self.permission.everything:
+            return token.prove(nonce, allowed)
         seconds_needed = len(allowed) / USES_PER_SECOND
         if self.clock.monotonic() + seconds_needed > deadline:
             raise Unreachable(
@@ -246,12 +264,14 @@ class _Check:
         reader: ReplicaChecks,
         replicas: Sequence[Replica],
         logins: Mapping[str, Login],
+        further_users: FurtherUsers,
         deadline: float,
         nonce: bytes | None,
     ) -> None:
         self._reader = reader
         self._replicas = replicas
         self._logins = logins
+        self._further_users = further_users
         self._deadline = deadline
         self._nonce = nonce
         self._readings: dict[int, Reading] = {}
@@ -267,10 +287,24 @@ class _Check:
         return None
 
     def read(self, replica: Replica, nonce: bytes | None = None) -> Inventory:
-        """Read one replica. Failed attempts count as well."""
-        if not replica.absent:
+        """Read one replica as its own user and the further ones; one of those that fails costs only its keys."""
+        inventory = self._read_as(replica, self._logins.get(replica.name), nonce, ())
+        for login in self._further_users.logins(replica, inventory, self._deadline):
+            user = login.user.lower()
+            try:
+                further = self._read_as(replica, login, nonce, inventory.keys)
+            except HsmctlError as error:
+                self._further_users.add_failure(replica, user, error)
+            else:
+                inventory = joined(inventory, {**inventory.by_user, user: further.keys})
+                inventory = replace(inventory, unreadable=inventory.unreadable + further.unreadable)
+        return inventory
+
+    def _read_as(self, replica: Replica, login: Login | None, nonce: bytes | None, seen: Sequence[Key]) -> Inventory:
+        """Failed attempts count as well."""
+        if login:
             self._attempts.append(replica)
-        return self._reader.read(replica, self._logins, self._deadline, nonce)
+        return self._reader.read(replica, login, self._deadline, nonce, seen=seen, skip_unreadable=True)
 
     def add_first(self, index: int, outcome: Outcome[Inventory]) -> Reading:
         """Store the first result of a replica."""
@@ -295,6 +329,7 @@ class _Check:
                 self._readings.get(index, Reading(replica, late(replica)))
                 for index, replica in enumerate(self._replicas)
             ]
+            readings = self._further_users.comparable(readings)
             if self._signatures:
                 readings = self._signatures.settled(readings)
             report = compare(readings)

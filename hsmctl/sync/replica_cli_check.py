@@ -1,12 +1,13 @@
 """Reads the HSMs of a real cluster one by one, through cloudhsm-cli on a client host. Experimental.
 
-The first failure ends all readings, and logins are made one at a time, so that at most one of them is refused.
+A crypto user that cannot log in to the cluster is left out. After that the first failure ends all readings, and logins
+are made one at a time, so that at most one of them is refused.
 """
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING
@@ -23,15 +24,19 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Memory
+from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.key_ages import key_ages
 from hsmctl.sync.rules.evidence.key_events import logged_keys
-from hsmctl.sync.rules.replicas.comparison import Report, compare
+from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.replicas.comparison import Report, compare, with_key_scopes
 from hsmctl.sync.rules.replicas.comparison_findings import ListedKey, ListedKeys
 from hsmctl.sync.rules.replicas.confirmation import differing_replicas
 from hsmctl.sync.rules.replicas.hsm_listings import Listing, as_key, contradiction, keys_of, steady, with_unknown_keys
+from hsmctl.sync.rules.required_keys import user_failures
 from hsmctl.sync.rules.sightings import seen_key
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key
@@ -52,33 +57,22 @@ _USE_LOGIN = "if this happens again, this client cannot read HSMs individually; 
 class ReplicaCliChecks(Service):
     """Compares the keys of a cluster's HSMs, as a check of replicas does."""
 
-    def logins(self, cluster: Cluster, absent_users: Collection[str]) -> Sequence[Login]:
-        """The crypto users whose keys are compared.
-
-        Raises:
-            UsageError: the context has none.
-        """
-        login = self.connection.checking_login(cluster)
-        if login is None:
-            raise UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
-        return (login, *self.connection.further_logins(cluster, without=absent_users))
-
-    def check(
-        self, cluster: Cluster, host: str | None, logins: Sequence[Login], memory: Memory, deadline: float
-    ) -> Report:
+    def check(self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool) -> Report:
         """Read every ACTIVE HSM, and those that differ once more. Keys that come or go meanwhile are left out.
 
         Raises:
             HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
         """
-        report, made_at, listed = within(
-            lambda: self._read(cluster, host, logins, memory, deadline),
+        report, made_at, listed, listing = within(
+            lambda: self._read(cluster, host, memory, deadline, may_prompt=may_prompt),
             "the client host",
             clock=self.clock,
             deadline=deadline + 1,
         )
         checks = self.use(ReplicaChecks)
         report = replace(checks.with_new_keys(report, memory, made_at), scope=report.scope)
+        failures = user_failures(listing, required_users(self.connection.context_of(cluster)))
+        report = with_key_scopes(report, {cluster.cluster_id: listing.scope}, failures)
         degraded = [hsm for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED and not hsm.creation_failed]
         return checks.with_observation(report, memory, listed, report.scope.users, deadline, every_hsm=not degraded)
 
@@ -98,14 +92,16 @@ class ReplicaCliChecks(Service):
         return users
 
     def _read(
-        self, cluster: Cluster, host: str | None, logins: Sequence[Login], memory: Memory, deadline: float
-    ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys]:
-        """The comparison, when those missing keys were made that are new, and the keys of each row."""
+        self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool
+    ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, KeyListing]:
+        """The comparison, when those missing keys were made that are new, the keys of each row, and whose they are."""
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
         with self.connection.console.open(cluster.cluster_id, host) as console:
             addresses = _addresses(cluster, console)
-            run = _Run(self, console.isolated(logins), logins, addresses, deadline)
+            choice = self.use(KeyListings).logins(cluster.cluster_id, console.users(), may_prompt=may_prompt)
+            run = _Run(self, console.isolated(choice.logins), choice, addresses, deadline)
             cluster_listing = run.whole_cluster(console.host)
+            logins = run.logins
             listings = run.single_hsms(hsms)
 
             def compared() -> Report:
@@ -128,10 +124,13 @@ class ReplicaCliChecks(Service):
         clusters_now = self.plane.clusters([cluster.cluster_id])
         if {hsm.hsm_id for current in clusters_now for hsm in current.active_hsms} != set(addresses):
             raise Conflict(cluster.cluster_id, "its ACTIVE HSMs changed during the check", "try again")
-        scope = replace(report.scope, users=tuple(login.user for login in logins))
+        scope = replace(report.scope, users=tuple(login.user.lower() for login in logins))
         by_hsm = {hsm.hsm_id: listing for hsm, listing in zip(hsms, listings, strict=True)}
         made_at = self._new_keys(cluster, cluster_listing, by_hsm, memory, deadline)
-        return replace(report, scope=scope, reads=len(logins) * reads), made_at, run.listed_keys(by_hsm)
+        listing = replace(run.left_out, keys=tuple(cluster_listing.keys.values()), listed_by=scope.users)
+        if listing.unlisted:
+            listing = replace(listing, counted_keys=self.use(KeyListings).counted_keys(cluster, deadline=deadline))
+        return replace(report, scope=scope, reads=len(logins) * reads), made_at, run.listed_keys(by_hsm), listing
 
     def _new_keys(
         self,
@@ -173,18 +172,20 @@ class _Run:
         self,
         checks: ReplicaCliChecks,
         cli: IsolatedCli,
-        logins: Sequence[Login],
+        choice: ListingLogins,
         addresses: Mapping[str, str],
         deadline: float,
     ) -> None:
         self._clock = checks.clock
         self._cli = cli
-        self._logins = logins
+        self.logins = choice.logins
+        self.left_out = choice.left_out
         self._addresses = addresses
         self._deadline = deadline
         self._sessions = threading.Semaphore(_AT_ONCE)
         self._login_lock = threading.Lock()
         self._failures: list[HsmctlError] = []
+        self._has_listed = False
         self._differing: list[str] = []
         self._listed: dict[str, tuple[ReportedKey, str]] = {}
         """By reference, every key that the cluster has listed, and the user who did."""
@@ -201,19 +202,34 @@ class _Run:
         return listed
 
     def whole_cluster(self, host: str) -> Listing:
-        """Log in to the whole cluster and list its keys."""
+        """Log in to the whole cluster and list its keys.
+
+        Raises:
+            HsmctlError: no crypto user could log in, or the listing failed.
+        """
         keys: dict[str, ReportedKey] = {}
-        for login in self._logins:
+        for login in self.logins:
             with self._cli.open("", "", self._deadline) as session:
                 if len(session.serials) != len(self._addresses):
                     why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"
                     raise Unreachable(host, why, Command("client check", host, cluster=SAME_CLUSTER))
-                session.log_in(login)
+                try:
+                    session.log_in(login)
+                except Denied as error:
+                    if self._has_listed:
+                        raise
+                    self.left_out = self.left_out.with_error(login.user.lower(), error)
+                    continue
                 own_keys = _by_reference(session.keys())
             self._listed |= {
                 reference: (key, login.user) for reference, key in own_keys.items() if reference not in keys
             }
             keys = own_keys | keys
+        self.logins = tuple(login for login in self.logins if login.user.lower() not in self.left_out.errors)
+        if not self.logins:
+            no_user = UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
+            raise next(iter(self.left_out.errors.values()), no_user)
+        self._has_listed = True
         self._differing = [reference for reference, key in keys.items() if key.differing]
         return Listing(session.serials, keys)
 
@@ -230,7 +246,7 @@ class _Run:
         return [listings[name] for name in names]
 
     def _single_hsm(self, name: str) -> Listing:
-        listings = [self._as_user(name, login) for login in self._logins]
+        listings = [self._as_user(name, login) for login in self.logins]
         keys = {reference: key for listing in listings for reference, key in listing.keys.items()}
         return Listing(listings[0].serials, keys)
 

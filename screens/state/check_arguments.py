@@ -32,8 +32,6 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
     names = [entry.name for entry in connection.context.clients]
     if client and client not in names:
         raise UsageError(f"--client {client}", "no such client host", f"the context has {', '.join(names) or 'none'}")
-    if deep and not (connection.context.conveniences.hsms_are_tokens or connection.context.tokens):
-        raise UsageError("--deep", "the HSMs of a real cluster cannot be read one by one", ":check --via login")
     deadline_typed = parsed.get_parameter_source("deadline") is click.core.ParameterSource.COMMANDLINE
     seconds = parsed.params["deadline"] if deadline_typed else None
     options = CheckOptions(

@@ -68,7 +68,7 @@ def test_a_check_that_fails_is_told_once_and_tried_again() -> None:
 
 def test_a_watch_can_be_read_by_people() -> None:
     ran = hsmctl(World(), "sync", "watch", "--count", "1", "-o", "table")
-    assert "No differences found in 5 keys on 3 HSMs" in ran.out.splitlines()[1]
+    assert "No differences found in all 5 keys of crypto_user, on 3 HSMs" in ran.out.splitlines()[1]
 
 
 def test_a_diff_names_the_side_and_says_how_they_are_alike() -> None:
@@ -160,4 +160,4 @@ def test_a_cluster_with_an_unreadable_hsm_is_compared_incompletely() -> None:
     world = World()
     world.tokens.errors[HSMS[1]] = Unreachable(HSMS[1], "no answer")
     ran = hsmctl(world, "sync", "diff", HSMS[0], CLUSTER)
-    assert (ran.code, ran.out.splitlines()[1]) == (ExitCode.PARTIAL, f"? could not read {HSMS[1]}: no answer")
+    assert (ran.code, ran.out.splitlines()[-1]) == (ExitCode.PARTIAL, f"? could not read {HSMS[1]}: no answer")

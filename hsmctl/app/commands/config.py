@@ -180,6 +180,7 @@ class ClusterSettings:
     """Source of the password, never the password."""
     passwords: Mapping[str, str | None]
     crypto_users: tuple[str, ...] | None
+    count_only_users: tuple[str, ...]
     customer_ca: str | None
     clients: tuple[str, ...] | None
 
@@ -215,6 +216,7 @@ class ContextDetails:
     passwords: Mapping[str, str | None]
     """Sources of other users' passwords."""
     crypto_users: tuple[str, ...]
+    count_only_users: tuple[str, ...]
     customer_ca: str | None
     hardware_roots: tuple[str, ...]
     subnets: Mapping[str, str]
@@ -265,6 +267,7 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
         password=_place(context.password),
         passwords={user: _place(source) for user, source in context.passwords.items()},
         crypto_users=context.crypto_users,
+        count_only_users=context.count_only_users,
         customer_ca=str(context.customer_ca) if context.customer_ca else None,
         hardware_roots=tuple(map(str, context.hardware_roots)),
         subnets=context.subnets,
@@ -318,6 +321,7 @@ def _cluster(key: str, entry: ClusterEntry) -> ClusterSettings:
         password=_place(entry.password),
         passwords={user: _place(source) for user, source in entry.passwords.items()},
         crypto_users=entry.crypto_users,
+        count_only_users=entry.count_only_users,
         customer_ca=str(entry.customer_ca) if entry.customer_ca else None,
         clients=entry.clients,
     )
@@ -396,7 +400,8 @@ EXAMPLE = """\
 # password = { keyring = ["hsmctl", "ops_check"] }
 #            # or { prompt = true }, { file = "…" }, { fd = 3 }, { command = ["pass", "hsm/ops_check"] }
 # passwords.admin = { secretsmanager = "hsm/admin" }    # or { ssm = "…" }; for changes without a terminal
-# crypto_users = ["app_pay"]            # sync check lists their keys too; see passwords
+# crypto_users = ["app_pay"]            # sync check must list their keys too; see passwords
+# count_only_users = ["vendor"]         # sync check --require-keys passes without their passwords
 # customer_ca = "customerCA.crt"
 # deep_allow = ["app-*"]                # labels of the keys that sync check --deep may use
 # canary = true                         # sync canary may create keys, as a user without other keys

@@ -149,7 +149,7 @@ def _check_user_names(settings: Mapping[str, str]) -> None:
 
     for name, text in settings.items():
         key = parse_key(name)
-        if key.parts[0] not in ("clients", "tokens") and key.parts[-1] in ("user", "crypto_users"):
+        if key.parts[0] not in ("clients", "tokens") and key.parts[-1] in ("user", "crypto_users", "count_only_users"):
             value = typed_value(key, text)
             for user in value if isinstance(value, list) else [value]:
                 try:

@@ -61,7 +61,9 @@ class Context:
     passwords: Mapping[str, Source] = field(default_factory=dict)
     """Where the passwords of admins and other users are kept, by user name in lower case."""
     crypto_users: tuple[str, ...] = ()
-    """Further crypto users whose keys a sync check lists; `passwords` has their passwords."""
+    """Further crypto users whose keys a sync check must list; a password that `passwords` lacks is asked for."""
+    count_only_users: tuple[str, ...] = ()
+    """The crypto users whose keys need not be listed; they are then compared by count."""
     customer_ca: Path | None = None
     hardware_roots: tuple[Path, ...] = ()
     """PEM files of the AWS root and the manufacturer root certificates, which verify the certificates of HSMs."""

@@ -73,6 +73,8 @@ class ClusterEntry:
     password: Source | None = None
     passwords: Mapping[str, Source] = field(default_factory=dict)
     crypto_users: tuple[str, ...] | None = None
+    count_only_users: tuple[str, ...] = ()
+    """In addition to the context's."""
     customer_ca: Path | None = None
     clients: tuple[str, ...] | None = None
     """Names of the context's client hosts, in the order in which they are asked."""

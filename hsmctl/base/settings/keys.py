@@ -55,6 +55,7 @@ CONTEXT_KEYS: Keys = {
     "password": Kind.SOURCE,
     "passwords": Kind.SOURCES,
     "crypto_users": Kind.TEXTS,
+    "count_only_users": Kind.TEXTS,
     "customer_ca": Kind.PATH,
     "hardware_roots": Kind.PATHS,
     "subnets": Kind.TEXT_MAP,
@@ -110,6 +111,7 @@ CLUSTER_KEYS: Keys = {
     "password": Kind.SOURCE,
     "passwords": Kind.SOURCES,
     "crypto_users": Kind.TEXTS,
+    "count_only_users": Kind.TEXTS,
     "customer_ca": Kind.PATH,
     "clients": Kind.TEXTS,
 }

@@ -169,6 +169,8 @@ class Observation:
     """Of a sync check; empty for other looks."""
     says: str = ""
     key_count: KeyCount | None = None
+    unlisted_users: tuple[str, ...] = ()
+    """The crypto users who may have keys that a sync check did not list."""
     details: Mapping[str, object] = field(default_factory=dict)
     """JSON values that the next look of this scope replaces, such as the listed keys."""
     is_private: bool = False

@@ -356,7 +356,7 @@ def _key_check_failures(collection: MetricsCollection, sync_every: float) -> dic
         for status in place.statuses:
             if failure := key_check_failure(status, max_age):
                 code, why = failure
-                failures[f"{status.cluster.cluster_id}: {why}"] = code
+                failures[f"{status.cluster.cluster_id}: " + why] = code
     if not any(place.statuses for place in collection.places):
         failures["no cluster was checked"] = ExitCode.UNKNOWN
     return failures

@@ -78,6 +78,8 @@ class Facts:
     """The names of the clients that the context gives the cluster."""
     checked_users: tuple[str, ...] = ("",)
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
+    accepted_users: frozenset[str] = frozenset()
+    """The crypto users whose keys it need not list."""
     has_client_hosts: bool = False
     price_per_hour: Decimal | None = None
     actions: EarlierActions = field(default_factory=EarlierActions)

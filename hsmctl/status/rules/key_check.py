@@ -12,6 +12,7 @@ from hsmctl.state.rules.observation import Memory
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
+from hsmctl.sync.rules.required_keys import accept_command, unaccepted, why_unaccepted
 
 _DIFFERENCES = (Cause.MISSING, Cause.DIFFERS, Cause.LASTING_GAP, Cause.CHECK_FAILED)
 _TOPICS = (StatusTopic.KEYS, StatusTopic.USERS)
@@ -27,10 +28,18 @@ def keys_listed_at(status: ClusterStatus) -> datetime | None:
     if status.facts is None:
         return None
     memory = value_or(status.facts.memory, Memory())
-    checks = [memory.last_key_check(user) for user in status.facts.checked_users]
-    if None in checks:
+    checks = [memory.last_key_check(user) for user in ("", *status.facts.checked_users)]
+    if None in checks or _unlisted_users(status):
         return None
     return min(check.at for check in checks if check)
+
+
+def _unlisted_users(status: ClusterStatus) -> list[str]:
+    """The crypto users that the last check of keys left out, although their keys must be listed."""
+    if status.facts is None:
+        return []
+    check = value_or(status.facts.memory, Memory()).last_key_check()
+    return unaccepted(check.unlisted_users, status.facts.accepted_users) if check else []
 
 
 def key_check_age(status: ClusterStatus) -> timedelta | None:
@@ -65,6 +74,8 @@ def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCo
     for problem in filter(is_unchecked, status.problems):
         if not (problem.details and problem.details.kind is EvidenceKind.COUNT):
             return ExitCode.PARTIAL, problem.says
+    if users := _unlisted_users(status):
+        return ExitCode.PARTIAL, f"{why_unaccepted(users)}; store a password, or run " + accept_command(users)
     age = key_check_age(status)
     if age is None or age > max_age:
         return ExitCode.PARTIAL, "no recent check has listed the keys of every crypto user"

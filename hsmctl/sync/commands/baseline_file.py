@@ -15,7 +15,7 @@ from hsmctl.base.json_encoding import encoded
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.base.text_format import shell_word
-from hsmctl.sync.rules.replicas.baseline import Baseline
+from hsmctl.sync.rules.replicas.baseline import Baseline, KeyValues
 from hsmctl.token.rules.key import Identity, Material, MaterialKind, ObjectClass
 
 _SCHEMA = "hsmctl/sync.baseline@1"
@@ -37,7 +37,13 @@ def load(path: Path) -> Baseline:
         document = json_document(read_text(path, LARGEST_DOCUMENT))
         if not isinstance(document, dict) or document.get("schema") != _SCHEMA:
             raise UsageError(str(path), f"not a baseline file (schema {_SCHEMA})", _HINT)
-        return Baseline(taken_at=datetime.fromisoformat(document["taken_at"]), keys=dict(map(_key, document["keys"])))
+        further_keys = dict(document.get("further_keys", {}))
+        return Baseline(
+            taken_at=datetime.fromisoformat(document["taken_at"]),
+            keys=dict(map(_key, document["keys"])),
+            user=str(document.get("user", "")),
+            further_keys={user: dict(map(_key, entries)) for user, entries in further_keys.items()},
+        )
     except FileNotFoundError as error:
         raise Conflict(str(path), "no such file", _HINT) from error
     except OSError as error:
@@ -52,12 +58,18 @@ def save(path: Path, baseline: Baseline) -> None:
     Raises:
         HsmctlError: as `write_output`.
     """
-    document = {"schema": _SCHEMA, "taken_at": encoded(baseline.taken_at), "keys": list(_entries(baseline))}
+    document = {
+        "schema": _SCHEMA,
+        "taken_at": encoded(baseline.taken_at),
+        "user": baseline.user,
+        "keys": list(_entries(baseline.keys)),
+        "further_keys": {user: list(_entries(keys)) for user, keys in baseline.further_keys.items()},
+    }
     write_output(path, BASELINE_FILE, json.dumps(document, indent=1).encode() + b"\n")
 
 
-def _entries(baseline: Baseline) -> Iterator[Mapping[str, object]]:
-    for identity, materials in baseline.keys.items():
+def _entries(keys: KeyValues) -> Iterator[Mapping[str, object]]:
+    for identity, materials in keys.items():
         fingerprints = [
             {"kind": material.kind.value, "by": material.by, "digest": material.digest.hex()}
             for material in sorted(materials)

@@ -15,7 +15,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import brief, counted, some
+from hsmctl.base.text_format import brief, counted, some, user_names
 from hsmctl.cli.key_tokens import token_or_cluster
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
@@ -34,7 +34,9 @@ from hsmctl.sync.rules.evidence.cluster_settings import (
     compare_settings,
     settings_of,
 )
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.replicas.difference import Difference, compare_sides, grade
 from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP, EVIDENCE_SECONDS
@@ -54,6 +56,8 @@ class SideRow:
     """Whether its own replicas disagree; `sync check` shows how."""
     unread: tuple[str, ...]
     """Why replicas could not be read, one line for each."""
+    key_scope: KeyScope | None
+    """Whose keys were compared and whose were not; null for a token outside a cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,8 +145,9 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
     Without --deep, keys are compared by public values and check values. A key without them, or with check values of
     two vendors, counts as not compared. With --deep each key signs, encrypts or decrypts a random number.
 
-    Two clusters are also compared by type, mode, backups and CA (from AWS), and by users, quorum values and trust
-    anchors (from a client host). If something cannot be read, it is unknown and the result is incomplete.
+    Two clusters are compared as every crypto user whose password is stored for both, and also by type, mode, backups
+    and CA (from AWS), and by users, quorum values and trust anchors (from a client host). If something cannot be read,
+    it is unknown and the result is incomplete.
 
     For the HSMs of one cluster use `sync check`.
     """
@@ -159,8 +164,8 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
     sides = tuple([reading for reading in report.readings if _of_side(reading, name)] for name in names)
     difference = compare_sides(names, (sides[0], sides[1]))
     settings, warnings = _facts(session, names, sides, seconds or session.age() + deadline)
-    answer = _document(difference, sides, settings, deep=deep)
-    return session.show(DIFF, answer, warnings=tuple(warnings), code=answer.exit)
+    answer = _document(difference, report, sides, settings, deep=deep)
+    return session.show(DIFF, answer, warnings=(*report.unread_keys, *warnings), code=answer.exit)
 
 
 def _of_side(reading: Reading, name: str) -> bool:
@@ -208,17 +213,27 @@ def _facts(
 
 
 def _document(
-    difference: Difference, sides: Sequence[Sequence[Reading]], settings: Sequence[ComparedSetting], *, deep: bool
+    difference: Difference,
+    report: Report,
+    sides: Sequence[Sequence[Reading]],
+    settings: Sequence[ComparedSetting],
+    *,
+    deep: bool,
 ) -> SyncDiff:
     first, second = (
-        _side(reading, side, difference) for reading, side in zip(difference.report.readings, sides, strict=True)
+        _side(reading, side, difference, report)
+        for reading, side in zip(difference.report.readings, sides, strict=True)
     )
     keys = tuple(map(_key, difference.report.differences))
     unlike = sum(setting.same is False for setting in settings)
     unknown = sum(setting.same is None for setting in settings)
+    says = _says(difference, unlike, unknown)
+    if left_out := sorted({user for scope in report.key_scopes.values() for user in scope.open_users}):
+        says += f"; the keys of {user_names(left_out)} not compared"
+    unread = len(first.unread) + len(second.unread) + len(report.unread_keys)
     return SyncDiff(
-        says=_says(difference, unlike, unknown),
-        exit=_exit(difference.report.exit_code, unlike, unknown + len(first.unread) + len(second.unread)),
+        says=says,
+        exit=_exit(difference.report.exit_code, unlike, unknown + unread),
         first=first,
         second=second,
         common=len(difference.report.rows) - len(keys),
@@ -272,7 +287,7 @@ def _says(difference: Difference, different_settings: int, unknown_settings: int
     return "; ".join(says) or "no keys on either side"
 
 
-def _side(reading: Reading, side: Sequence[Reading], difference: Difference) -> SideRow:
+def _side(reading: Reading, side: Sequence[Reading], difference: Difference, report: Report) -> SideRow:
     name = reading.replica.name
     outcome = reading.outcome
     keys = None if isinstance(outcome, Failed) else len(outcome.value.keys)
@@ -282,6 +297,7 @@ def _side(reading: Reading, side: Sequence[Reading], difference: Difference) -> 
         keys=keys,
         torn=name in difference.torn,
         unread=tuple(f"{part.replica}: {part.outcome.error.why}" for part in side if isinstance(part.outcome, Failed)),
+        key_scope=report.key_scopes.get(reading.replica.cluster_id),
     )
 
 
@@ -324,6 +340,7 @@ def _lines(diff: SyncDiff, page: Page) -> Iterator[str]:
     yield f"{_mark(diff).glyph} {diff.says}"
     if diff.same and (diff.deep or page.wide):
         yield f"  {diff.proved:,} verified cryptographically, {diff.same - diff.proved:,} by check value or modulus"
+    yield from (f"  {side.name}: {side.key_scope.line}" for side in (diff.first, diff.second) if side.key_scope)
     yield from _uncompared_lines(diff, page)
     for side in (diff.first, diff.second):
         yield from (f"{Mark.UNREADABLE.glyph} could not read {line}" for line in side.unread)
@@ -354,7 +371,7 @@ def _mark(diff: SyncDiff) -> Mark:
         return Mark.BAD
     if diff.exit:
         return Mark.UNREADABLE
-    if diff.not_compared:
+    if diff.not_compared or any(side.key_scope and side.key_scope.open_users for side in (diff.first, diff.second)):
         return Mark.UNPROVEN
     if 0 < diff.same == diff.proved:
         return Mark.PROVED

@@ -16,6 +16,8 @@ from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.commands.evidence_report import Coverage, count_cell, coverage_check, coverage_document, coverage_lines
 from hsmctl.sync.replica_check import MAX_READS
+from hsmctl.sync.rules.copies import ScarceKey
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.baseline import BaselineChanges
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import VisibleScope
@@ -105,6 +107,10 @@ class BaselineRow:
     new: int
     not_compared: int
     """Keys that still exist, but have no comparable check value."""
+    unread_users: tuple[str, ...]
+    """Crypto users with keys in the baseline who could not list them now."""
+    uncovered_users: tuple[str, ...]
+    """Crypto users whose keys the baseline does not cover."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,6 +131,8 @@ class SyncReport:
     """The verdict with its numbers, in one line."""
     exit: int
     scope: VisibleScope
+    key_scopes: Mapping[str, KeyScope]
+    """Whose keys were compared and whose were not, for each cluster among the replicas."""
     keys: int
     """Keys compared."""
     proved: int
@@ -165,7 +173,8 @@ def document(result: ComparisonResult, aws_requests: int) -> SyncReport:
     report = result.report
     names = [reading.replica.name for reading in report.readings]
     baseline = _baseline(result.baseline) if result.baseline else None
-    reads_limit = MAX_READS * sum(not reading.replica.absent for reading in report.readings)
+    most_users = max((len(scope.listed_by) + len(scope.failures) for scope in report.key_scopes.values()), default=1)
+    reads_limit = MAX_READS * most_users * sum(not reading.replica.absent for reading in report.readings)
     if result.each_hsm_of:
         reads_limit = max(report.reads, len(report.scope.users) * (1 + 2 * len(report.readings)))
     return SyncReport(
@@ -173,6 +182,7 @@ def document(result: ComparisonResult, aws_requests: int) -> SyncReport:
         says=result.says,
         exit=result.exit_code,
         scope=report.scope,
+        key_scopes=report.key_scopes,
         keys=len(report.rows),
         proved=report.proved,
         unproven=report.unproven,
@@ -195,7 +205,7 @@ def document(result: ComparisonResult, aws_requests: int) -> SyncReport:
     )
 
 
-def _scarce(row: ComparedKey) -> ScarceRow:
+def _scarce(row: ScarceKey) -> ScarceRow:
     name = row.identity
     return ScarceRow(
         object_class=name.object_class,
@@ -210,7 +220,13 @@ def _baseline(changes: BaselineChanges) -> BaselineRow:
     gone = tuple(map(_titled, changes.gone))
     changed = tuple(map(_titled, changes.changed))
     return BaselineRow(
-        taken_at=changes.taken_at, gone=gone, changed=changed, new=changes.new, not_compared=changes.not_compared
+        taken_at=changes.taken_at,
+        gone=gone,
+        changed=changed,
+        new=changes.new,
+        not_compared=changes.not_compared,
+        unread_users=changes.unread_users,
+        uncovered_users=changes.uncovered_users,
     )
 
 

@@ -10,6 +10,7 @@ import click
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.fix import Fix
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
@@ -18,6 +19,7 @@ from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.cli.view import Check, Level, View
 from hsmctl.cluster.cluster_section import unmatched_sections
 from hsmctl.connection import is_stored
+from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
 from hsmctl.sync.commands.evidence_report import COVERAGE, coverage_document
@@ -73,7 +75,8 @@ _EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
 @click.option(
     "--require-keys",
     is_flag=True,
-    help="For scheduled checks: fail unless every crypto user's keys were listed; keys that are being copied pass.",
+    help="For scheduled checks: fail unless the keys of every crypto user were listed, except those in "
+    "count_only_users; keys that are being copied pass.",
 )
 @click.option("--deep", is_flag=True, help="Verify each key cryptographically by using it once.")
 @click.option(
@@ -122,9 +125,9 @@ def check_sync(
     """Check that all HSMs hold the same keys, and list the keys that differ.
 
     The HSMs of a real cluster cannot be asked one by one. The check uses AWS's counts per HSM, the users, quorum values
-    and trust anchors that a client host reports, and the keys that the crypto user sees. Its grade is "reported". A lab
-    is checked in the same way; --via lab-node compares its HSMs one by one. If the context has several tokens, their
-    keys are compared too.
+    and trust anchors that a client host reports, and the keys of every crypto user whose password is stored. Its grade
+    is "reported". A lab is checked in the same way; --via lab-node compares its HSMs one by one. If the context has
+    several tokens, their keys are compared too.
 
     Without --deep, keys are compared by the attributes and check values that HSMs report. With --deep each key signs,
     encrypts or decrypts a random number, which verifies it. HSMs log each use and may count it.
@@ -192,9 +195,19 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
     )
     if result.report.evidence.keys is None and request.via != EvidenceLevel.CONTROL:
         _advise_setting(session, result)
-    elif (scope := result.report.evidence.key_scope) and scope.fix and not result.report.problems:
-        session.out.advise(scope.fix)
+    elif not result.report.problems:
+        _advise_password(session, result)
     return code
+
+
+def _advise_password(session: Session, result: EvidenceResult) -> None:
+    """Say how to cover the keys that a passing check has left out, unless the settings accept that."""
+    scope = result.report.evidence.key_scope
+    accepted = required_users(session.connection.context_of(result.cluster)).accepted
+    if scope is None or scope.complete:
+        return
+    if fixes := [other.fix for other in scope.unlisted or () if other.fix and other.user not in accepted]:
+        session.out.advise(fixes[0])
 
 
 def _advise_setting(session: Session, result: EvidenceResult) -> None:
@@ -240,6 +253,9 @@ def _view(view: View[T], request: SyncRequest, code: ExitCode) -> View[T]:
 def _suggest_next_check(session: Session, result: ComparisonResult, request: SyncRequest) -> None:
     """Keys that are changing need only time; for anything else, the evidence of the cluster names cause and steps."""
     report = result.report
+    for gap in result.gaps:
+        for step in gap.steps:
+            session.out.advise(str(Fix(command=step.command, says=step.title or step.says)))
     if result.each_hsm_of:
         check = Command("sync check", cluster=result.each_hsm_of.cluster_id, options={"--client": request.client or ""})
         if report.differences:
@@ -260,9 +276,9 @@ def _save_baseline(session: Session, result: ComparisonResult, file: Path, earli
         Unreachable: a replica could not be read, so the baseline would lack the keys that only it holds.
     """
     report = result.report
-    keys_changed = result.baseline is not None and not result.baseline.kept
+    keys_changed = result.baseline is not None and (not result.baseline.kept or result.baseline.unread_users)
     if keys_changed and earlier_file and file.exists() and file.samefile(earlier_file):
-        why = "because keys are missing or changed; to accept that, omit --baseline"
+        why = "because keys are missing, changed or not listed; to accept that, omit --baseline"
         session.out.say(f"warning: {file} was not updated, {why}")
         return
     if report.unreadable:
@@ -270,4 +286,6 @@ def _save_baseline(session: Session, result: ComparisonResult, file: Path, earli
         raise Unreachable(
             "--save-baseline", f"{names} could not be read", "try again when every HSM and token can be read"
         )
+    if report.unread_keys:
+        raise Unreachable("--save-baseline", report.unread_keys[0], "try again when every key can be read")
     save(file, baseline(report.readings, session.connection.clock.now()))

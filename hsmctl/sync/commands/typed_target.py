@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.cli.key_tokens import key_replicas
 from hsmctl.cli.session import Session
 from hsmctl.sync.checks import Progress
 from hsmctl.sync.commands.replica_report import progress
@@ -50,7 +51,9 @@ class TypedTarget:
         self.session.check_account(self.cluster_id)
         if all_tokens:
             return self.session.connection.token_replicas()
-        return self.session.replicas(self.cluster_id, names)
+        if names:
+            return self.session.replicas(self.cluster_id, names)
+        return key_replicas(self.session, self.cluster_id)
 
     def show_progress(self, news: Progress) -> None:
         """Print the first result of each replica on a terminal."""

@@ -40,7 +40,7 @@ def evidence_changes(before: CoverageReport | None, after: CoverageReport) -> tu
 
 def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[SyncChange]:
     old_verdict = None if before is None else str(before.verdict)
-    if old_verdict != after.verdict:
+    if old_verdict != after.verdict or (before and _unlisted_users(before) != _unlisted_users(after)):
         yield SyncChange(
             kind=SyncChangeKind.VERDICT, subject="", before=old_verdict, after=after.verdict, says=after.summary
         )
@@ -59,6 +59,10 @@ def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[S
             after=_state(new),
             says=_says(new),
         )
+
+
+def _unlisted_users(report: CoverageReport) -> list[str]:
+    return [other.user for other in report.evidence.unlisted]
 
 
 def _is_unchanged(old: CoverageFinding, new: CoverageFinding) -> bool:

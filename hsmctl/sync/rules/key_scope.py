@@ -84,6 +84,11 @@ class KeyScope:
         return tuple(other.user for other in self.unlisted or ())
 
     @property
+    def open_users(self) -> tuple[str, ...]:
+        """Those of them who may have keys that are not covered."""
+        return () if self.complete else self.unlisted_users
+
+    @property
     def keys(self) -> str:
         """The keys that are covered: `all 412 keys of 3 crypto users`, `380 of 412 keys` or `380 keys of billing`."""
         owners = ""

@@ -1,46 +1,108 @@
-"""What `--require-keys` demands: every crypto user's keys were listed, and all that is open settles by itself."""
+"""What `--require-keys` demands: every crypto user's keys were listed, and all that is open settles by itself.
+
+A user need not be listed if AWS counts no key beyond those listed, or if `count_only_users` accepts it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from dataclasses import replace
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.fix import Fix
+from hsmctl.base.settings.hints import config_set
 from hsmctl.base.text_format import user_names
+from hsmctl.host.rules.user import KMS_USER
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     CoverageFinding,
     EvidenceKind,
     EvidenceLevel,
     EvidenceSeverity,
+    NextStep,
+    StepAction,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 
-def why_unlisted(configured_users: Collection[str], listing_users: Collection[str]) -> str:
-    """Whose keys were not listed, as a sentence; empty if those of all configured users and of one at least were."""
-    unlisted_users = {user.lower() for user in configured_users if user} - {user.lower() for user in listing_users}
-    if unlisted_users:
-        return f"The keys of {user_names(sorted(unlisted_users))} were not listed"
-    if not listing_users:
-        return "No keys were listed, because no crypto user logged in"
-    return ""
+@dataclass(frozen=True, slots=True)
+class RequiredUsers:
+    """What the settings of a cluster say about its crypto users; the names are in lower case."""
+
+    named: frozenset[str] = frozenset()
+    """Those who must list their keys in any case."""
+    accepted: frozenset[str] = frozenset()
+    """Those whose keys may be compared by count alone."""
+
+    @classmethod
+    def of(cls, checked_users: Collection[str], count_only_users: Collection[str]) -> RequiredUsers:
+        """The user of KMS is accepted without a setting."""
+        named = frozenset(user.lower() for user in checked_users if user)
+        return cls(named, frozenset({KMS_USER, *map(str.lower, count_only_users)}) - named)
 
 
-def require_keys(report: CoverageReport, configured_users: Collection[str]) -> CoverageReport:
-    """The report with a finding about keys that were not listed, unless it fails anyway."""
-    evidence = report.evidence
-    says = why_unlisted(configured_users, evidence.as_users)
-    listed = len(evidence.keys or ())
-    if not says and (evidence.total or 0) > listed:
-        says = f"Only {listed:,} of {evidence.total:,} keys were listed"
-    if not says or settled_exit(report) is not ExitCode.OK:
-        return report
+def user_failures(listing: KeyListing, required: RequiredUsers) -> list[str]:
+    """Why crypto users have failed to list their keys, apart from those who are accepted."""
+    users = unaccepted(listing.errors, required.accepted)
+    return [f"the keys of {user} were not read ({listing.errors[user]})" for user in users]
+
+
+def unaccepted(users: Collection[str], accepted: Collection[str]) -> list[str]:
+    """Those of the users whose keys must be listed."""
+    return sorted(user for user in users if user not in accepted)
+
+
+def why_unaccepted(users: Sequence[str]) -> str:
+    """The failure for these users, which names them and the setting."""
+    whom = "that user" if len(users) == 1 else "them"
+    return f"The keys of {user_names(users)} were not listed, and the setting count_only_users does not name {whom}"
+
+
+def accept_command(users: Sequence[str]) -> Command:
+    """The command that accepts a comparison by count for these users."""
+    return config_set({"count_only_users": ",".join(users)}, add=True)
+
+
+def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFinding | None:
+    """Why a listing of this cluster's keys is not enough; None if it is."""
+    listed_by = scope.listed_by if scope else ()
+    if named_users := unaccepted(required.named, listed_by):
+        return _gap(f"The keys of {user_names(named_users)} were not listed")
+    if scope is None:
+        return _gap("No keys were listed, because no crypto user logged in")
+    if scope.complete:
+        return None
+    if scope.unlisted is None:
+        return _gap("The keys of other crypto users were not listed, and no client host has named these users")
+    for other in scope.unlisted:
+        if other.user in listed_by:
+            return _gap(f"The listing of {other.user} is incomplete: {other.why}")
+    users = unaccepted(scope.unlisted_users, required.accepted)
+    if not users:
+        return None
+    fixes = [Fix.of_hint(other.fix) for other in scope.unlisted if other.user == users[0] and other.fix]
+    steps = [NextStep(StepAction.REPAIR, "", fix.says, fix.command, due=True) for fix in fixes]
+    says = "Counts show a key that an HSM lacks, but not one that differs."
+    steps.append(NextStep(StepAction.REPAIR, "Accept a comparison by count", says, accept_command(users), due=True))
+    return replace(_gap(why_unaccepted(users)), steps=tuple(steps))
+
+
+def _gap(says: str) -> CoverageFinding:
     level = EvidenceLevel.LOGIN
-    finding = CoverageFinding(EvidenceKind.CONNECTION, level, says, EvidenceSeverity.UNSEEN, level, headline=says)
-    return replace(report, findings=(finding, *report.findings), verdict=SyncVerdict.INCOMPLETE)
+    return CoverageFinding(EvidenceKind.CONNECTION, level, says, EvidenceSeverity.UNSEEN, level, headline=says)
+
+
+def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageReport:
+    """The report with a finding about keys that were not listed, unless it fails anyway."""
+    gap = listing_gap(report.evidence.key_scope, required)
+    if gap is None or settled_exit(report) is not ExitCode.OK:
+        return report
+    return replace(report, findings=(gap, *report.findings), verdict=SyncVerdict.INCOMPLETE)
 
 
 def settled_exit(report: CoverageReport) -> ExitCode:
@@ -51,11 +113,11 @@ def settled_exit(report: CoverageReport) -> ExitCode:
     return report.exit_code
 
 
-def comparison_exit(report: Report, configured_users: Collection[str]) -> ExitCode:
+def comparison_exit(report: Report) -> ExitCode:
     """The exit code of a comparison, without regard to keys that are being copied and to HSMs that are joining."""
-    if report.exit_code not in (ExitCode.OK, ExitCode.PARTIAL):
+    if report.exit_code is not ExitCode.PARTIAL:
         return report.exit_code
     has_failed_reading = any(not reading.replica.absent for reading in report.unreadable)
-    if has_failed_reading or report.scope.uneven or why_unlisted(configured_users, report.scope.users):
+    if has_failed_reading or report.scope.uneven or report.unread_keys:
         return ExitCode.PARTIAL
     return ExitCode.OK

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, HsmctlError
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, user_names
+from hsmctl.sync.rules.copies import ScarceKey, scarce
 from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.replicas.baseline import BaselineChanges, since
-from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineChanges, since
 from hsmctl.sync.rules.replicas.comparison import Report
-from hsmctl.sync.rules.replicas.remarks import scarce
 from hsmctl.sync.rules.request import Requirements
-from hsmctl.sync.rules.required_keys import comparison_exit, require_keys, settled_exit, why_unlisted
+from hsmctl.sync.rules.required_keys import RequiredUsers, comparison_exit, listing_gap, require_keys, settled_exit
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 
@@ -43,7 +42,9 @@ class ComparisonResult:
     """The cluster whose HSMs were read through a client host."""
     vanished: tuple[CoverageFinding, ...] = ()
     """The reported keys and users that are gone without a deletion."""
-    scarce: tuple[ComparedKey, ...] = ()
+    gaps: tuple[CoverageFinding, ...] = ()
+    """Why the keys that were listed are not enough for --require-keys."""
+    scarce: tuple[ScarceKey, ...] = ()
     baseline: BaselineChanges | None = None
     clusters: tuple[EvidenceResult, ...] = ()
     """The evidence of the clusters behind the tokens."""
@@ -60,12 +61,12 @@ def evidence_result(
     levels: frozenset[EvidenceLevel],
     report: CoverageReport,
     requirements: Requirements,
-    configured_users: Sequence[str],
+    required: RequiredUsers,
 ) -> EvidenceResult:
     """The result of a cluster's evidence under these requirements."""
     code = report.exit_code
     if requirements.listed_keys:
-        report = require_keys(report, configured_users)
+        report = require_keys(report, required)
         code = settled_exit(report)
     if requirements.full_scope and not report.full_scope and code is ExitCode.OK:
         code = ExitCode.PARTIAL
@@ -84,32 +85,65 @@ def comparison_result(report: Report, vanished: Sequence[CoverageFinding] = ()) 
     return replace(result, verdict=SyncVerdict.INCOMPLETE, says=vanished[0].sentence, exit_code=ExitCode.PARTIAL)
 
 
-def with_requirements(
-    result: ComparisonResult, requirements: Requirements, configured_users: Sequence[str]
-) -> ComparisonResult:
-    """The result with the requirements that were not met; they come first in its sentence."""
+def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUsers]) -> ComparisonResult:
+    """The result under --require-keys; `required` has each cluster whose listing must be whole."""
     report = result.report
-    scarce_keys = scarce(report, requirements.copies)
-    changes = since(requirements.baseline, report.readings) if requirements.baseline else None
-    sentences = []
-    if scarce_keys:
-        sentences.append(f"{counted(len(scarce_keys), 'key')} with fewer than {requirements.copies} copies")
-    if changes and not changes.kept:
-        sentences.append(f"{len(changes.gone):,} missing and {len(changes.changed):,} changed since the baseline")
-    code = result.exit_code
-    if requirements.listed_keys and not result.vanished:
-        code = comparison_exit(report, configured_users)
-    if sentences and code in (ExitCode.OK, ExitCode.PARTIAL):
-        # The missing copy may be on a replica that could not be read.
-        code = ExitCode.PARTIAL if report.unreadable else ExitCode.NO
+    code = result.exit_code if result.vanished else comparison_exit(report)
+    findings = (listing_gap(report.key_scopes.get(cluster_id), users) for cluster_id, users in required.items())
+    gaps = tuple(filter(None, findings))
+    if code is not ExitCode.OK or not gaps:
+        return replace(result, exit_code=code)
+    return replace(_failed(result, [gap.says for gap in gaps], ExitCode.PARTIAL), gaps=gaps)
+
+
+def with_requirements(result: ComparisonResult, requirements: Requirements) -> ComparisonResult:
+    """The result with the other requirements; those that were not met come first in its sentence."""
+    report = result.report
+    # A key that seems to be missing may be among what could not be read.
+    missing_code = ExitCode.PARTIAL if report.unreadable or report.unread_keys != report.user_failures else ExitCode.NO
+    if requirements.baseline:
+        result = _with_baseline(result, requirements.baseline, missing_code)
+    if requirements.copies and not result.clusters_error:
+        clusters = [cluster.report for cluster in result.clusters]
+        result = replace(result, scarce=scarce(report, requirements.copies, clusters))
+        if result.scarce:
+            says = f"{counted(len(result.scarce), 'key')} with fewer than {requirements.copies} copies"
+            result = _failed(result, [says], missing_code)
+        elif clusters and result.exit_code is ExitCode.OK:
+            result = replace(result, says=f"No key has fewer than {requirements.copies} copies. {result.says}")
     lacks_proof = requirements.proved and report.unproven > 0
     lacks_scope = requirements.full_scope and not report.scope.full
-    if (lacks_proof or lacks_scope) and code is ExitCode.OK:
-        code = ExitCode.PARTIAL
-    if requirements.listed_keys and configured_users:
-        sentences.append(why_unlisted(configured_users, report.scope.users))
-    says = ". ".join(filter(None, [*sentences, result.says]))
-    return replace(result, says=says, exit_code=code, scarce=scarce_keys, baseline=changes)
+    if lacks_proof or lacks_scope:
+        return _failed(result, [], ExitCode.PARTIAL)
+    return result
+
+
+def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: ExitCode) -> ComparisonResult:
+    unlisted_users = set()
+    for scope in result.report.key_scopes.values():
+        if scope.unlisted is None and not scope.complete:
+            unlisted_users |= baseline.further_keys.keys() - {*scope.listed_by}
+        unlisted_users.update(scope.open_users)
+    changes = since(baseline, result.report.readings, unlisted_users)
+    result = replace(result, baseline=changes)
+    if changes.unread_users:
+        says = f"The keys of {user_names(changes.unread_users)} were not compared with the baseline"
+        result = _failed(result, [says], ExitCode.PARTIAL)
+    if not changes.kept:
+        says = f"{len(changes.gone):,} missing and {len(changes.changed):,} changed since the baseline"
+        result = _failed(result, [says], missing_code)
+    if changes.uncovered_users:
+        result = replace(
+            result, says=f"{result.says}. The baseline has no keys of {user_names(changes.uncovered_users)}"
+        )
+    return result
+
+
+def _failed(result: ComparisonResult, sentences: Sequence[str], code: ExitCode) -> ComparisonResult:
+    """The result after the sentences about a requirement, with this exit code unless its own is worse."""
+    if result.exit_code not in (ExitCode.OK, ExitCode.PARTIAL):
+        code = result.exit_code
+    return replace(result, says=". ".join([*sentences, result.says]), exit_code=code)
 
 
 def with_clusters(

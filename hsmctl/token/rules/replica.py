@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 
@@ -87,6 +88,18 @@ class Inventory:
     """The manufacturer that the token reports; vendors report different attributes."""
     unreadable: tuple[str, ...] = ()
     """The library's error for each object that it found and refused to read."""
+    keys_by_user: Mapping[str, tuple[Key, ...]] = field(default_factory=dict, compare=False)
+    """If `keys` joins what several crypto users see: what each of them sees, `user` first."""
+
+    @property
+    def by_user(self) -> Mapping[str, tuple[Key, ...]]:
+        """What each user sees, by its name in lower case."""
+        return self.keys_by_user or {self.user.lower(): self.keys}
+
+    @property
+    def users(self) -> tuple[str, ...]:
+        """The users whose keys it has, in lower case."""
+        return tuple(self.by_user)
 
     @property
     def gap(self) -> str:

@@ -51,7 +51,13 @@ def proved() -> World:
         (unreadable(HSMS[0]), 6, "? Incomplete: could not read 1 of 3 HSMs", 1, "WARNING - Incomplete"),
         (unreadable(*HSMS), 3, "? Unknown: could not read 3 of 3 HSMs", 3, "UNKNOWN - Unknown: could not"),
         (unreadable(*HSMS, error=Denied), 4, "? Unknown: could not", 3, "UNKNOWN - Unknown: could not"),
-        (World(), 0, "✓ No differences found in 5 keys on 3 HSMs\n", 0, "OK - No differences found"),
+        (
+            World(),
+            0,
+            "✓ No differences found in all 5 keys of crypto_user, on 3 HSMs\n",
+            0,
+            "OK - No differences found",
+        ),
         (proved(), 0, "✓ In sync", 0, "OK - In sync"),
     ],
     ids=["missing", "attributes", "incomplete", "unknown", "denied", "unproven", "proved"],
@@ -126,7 +132,7 @@ def test_requiring_proof_or_scope_makes_agreement_partial() -> None:
     half = proved()
     half.tokens.hidden = 3
     told = hsmctl(half, "sync", "check")
-    assert told.out.startswith("✓ No differences found in 5 visible keys")
+    assert told.out.startswith("✓ No differences found in 5 of 8 keys")
     assert told.err == "warning: 3 objects not visible to crypto_user and not checked\n"
     document = hsmctl(half, "sync", "check", "-o", "json").document
     assert document["warnings"] == ["3 objects not visible to crypto_user and not checked"]
@@ -212,7 +218,7 @@ def test_tokens_of_a_context_without_an_account_need_no_aws() -> None:
 def test_a_context_without_tokens_cannot_be_compared_and_says_why() -> None:
     ran = hsmctl(World(), "sync", "check", "--min-copies", "2", context=Context(name="prod", account_id=ACCOUNT))
     assert ran.code == ExitCode.USAGE
-    assert "has no tokens" in ran.err
+    assert "no client host" in ran.err
 
 
 @pytest.mark.parametrize("deadline", ["soon", "10y", "-1", ""])
@@ -223,7 +229,7 @@ def test_a_deadline_is_a_time(deadline: str) -> None:
 def test_too_few_copies_fail_the_check_though_nothing_differs() -> None:
     told = hsmctl(World(), "sync", "check", "--min-copies", "4")
     assert told.code == ExitCode.NO
-    assert told.out.startswith("× 5 keys with fewer than 4 copies. No differences found in 5 keys")
+    assert told.out.startswith("× 5 keys with fewer than 4 copies. No differences found in all 5 keys")
     assert "▲  db-kek-000  secret-key       3" in told.out
     assert hsmctl(World(), "sync", "check", "--min-copies", "3").code == ExitCode.OK
     assert hsmctl(World(), "sync", "check", "--min-copies", "4", "-o", "nagios").code == 2
@@ -237,7 +243,7 @@ def test_a_key_that_is_gone_everywhere_is_found_by_the_baseline(tmp_path: Path) 
 
     told = hsmctl(World(keys=seed_keys(4)), "sync", "check", "--baseline", file)
     assert told.code == ExitCode.NO
-    assert told.out.startswith("× 1 missing and 0 changed since the baseline. No differences found in 4 keys")
+    assert told.out.startswith("× 1 missing and 0 changed since the baseline. No differences found in all 4 keys")
     assert "× db-kek-004 (secret-key) is missing" in told.out
     document = hsmctl(World(keys=seed_keys(6)), "sync", "check", "--baseline", file, "-o", "json").document
     assert document["data"]["baseline"]["new"] == 1

@@ -22,7 +22,7 @@ class ComparedWorld(World):
 
     def stand_in(self, connection):
         super().stand_in(connection)
-        connection.outside[ReplicaCliChecks] = SimpleNamespace(logins=lambda *_: (), check=lambda *_: self.report)
+        connection.outside[ReplicaCliChecks] = SimpleNamespace(check=lambda *_, **__: self.report)
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,11 @@ from datetime import timedelta
 from support.sync.readings import NOW, key, reading, unreadable
 
 from hsmctl.state.rules.past_check import Cell
+from hsmctl.sync.rules.copies import scarce
 from hsmctl.sync.rules.replicas.baseline import baseline, since
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.replicas.confirmation import with_new_keys
-from hsmctl.sync.rules.replicas.remarks import RemarkKind, mismatched, remarks, scarce
+from hsmctl.sync.rules.replicas.remarks import RemarkKind, mismatched, remarks
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass
 from hsmctl.token.rules.replica import Reading

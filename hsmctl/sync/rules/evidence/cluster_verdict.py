@@ -153,6 +153,8 @@ class CoverageReport:
             return ""
         if scope.complete and scope.unseen_keys:
             return f"AWS's last count had {counted(scope.unseen_keys, 'more key')}."
+        if scope.complete and scope.unlisted:  # the count is some minutes old
+            return f"AWS counts no keys of {user_names(scope.unlisted_users)}."
         if self.evidence.counts.get(KEY_METRIC):
             return scope.others("compared by count")
         return scope.others()

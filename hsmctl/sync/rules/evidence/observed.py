@@ -93,6 +93,7 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
         findings=(*observation.findings, *gaps[:MOST_DETAILED]),
         verdict=report.verdict,
         says=report.summary,
+        unlisted_users=evidence.key_scope.open_users if evidence.key_scope else (),
     )
 
 

@@ -38,8 +38,6 @@ class ComparedKey:
     """Why an equal key is not proved; only if keys were used."""
     drift: tuple[str, ...] = ()
     """The attributes that differ."""
-    copies: int = 0
-    """The number of replicas that hold it with the usual key value."""
     shared: int = 1
     """The largest number of keys that one replica holds under this identity; more than one makes the name ambiguous."""
     renamed: Identity | None = None
@@ -85,7 +83,6 @@ def equal_row(key: Key, readable: tuple[bool, ...]) -> ComparedKey:
         algorithm=key.algorithm,
         cells=_equal_cells(cell, readable),
         reasons=reasons,
-        copies=readable.count(True),
     )
 
 
@@ -117,7 +114,6 @@ def _row(
         holdings=kept_holdings,
         reasons=reasons,
         drift=drift,
-        copies=len(holder_cells) - holder_cells.count(Cell.DIFFERENT),
         shared=max(map(len, distinct_holdings)),
     )
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from itertools import filterfalse, pairwise
 from operator import attrgetter
 
@@ -23,6 +23,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.past_check import Cell as Cell
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ERRORS as ERRORS
 from hsmctl.sync.rules.replicas.compared_key import PROVENANCE, UNSETTLED, equal_row, order, row, with_renamed
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey as ComparedKey
@@ -48,10 +49,10 @@ def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identi
 
 
 def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mapping[Identity, list[Holding | None]]:
-    """What each replica holds under these identities; None for a replica that could not be read."""
+    """What each replica holds under these identities; None if the key may be among what could not be read."""
     if not identities:
         return {}
-    no_holdings: list[Holding | None] = [() if isinstance(reading.outcome, Ok) else None for reading in readings]
+    no_holdings: list[Holding | None] = [() if _is_whole(reading) else None for reading in readings]
     table = {identity: no_holdings.copy() for identity in identities}
     for index, reading in enumerate(readings):
         if isinstance(reading.outcome, Failed):
@@ -60,6 +61,10 @@ def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mappi
             if holdings := table.get(key.identity):
                 holdings[index] = (*(holdings[index] or ()), key)
     return table
+
+
+def _is_whole(reading: Reading) -> bool:
+    return isinstance(reading.outcome, Ok) and not reading.outcome.value.unreadable
 
 
 def _by_identity(inventory: Inventory, repeated: set[Identity]) -> Mapping[Identity, Key]:
@@ -114,6 +119,10 @@ class Report:
     """How often replicas were read; each time takes at most one connection and one login."""
     uses: int = 0
     """How often keys were used, on all replicas together."""
+    key_scopes: Mapping[str, KeyScope] = field(default_factory=dict)
+    """Whose keys were compared and whose were not, for each cluster among the replicas."""
+    user_failures: tuple[str, ...] = ()
+    """Why crypto users could not list their keys."""
     observation: Observation | None = None
     """What is stored of it; None unless all replicas belong to one cluster."""
 
@@ -158,16 +167,46 @@ class Report:
         return tuple(reading for reading in self.readings if isinstance(reading.outcome, Failed))
 
     @property
+    def unread_keys(self) -> tuple[str, ...]:
+        """Why some keys of readable replicas were not read."""
+        gaps = [
+            f"on {reading.replica.name}, {reading.outcome.value.gap}"
+            for reading in self.readings
+            if isinstance(reading.outcome, Ok) and reading.outcome.value.unreadable
+        ]
+        return (*self.user_failures, *gaps)
+
+    @property
     def reasons(self) -> Mapping[str, int]:
         """Why equal keys are not proved, with the number of keys for each reason; empty if no key was used."""
         return dict(Counter(reason for row in self.rows for reason in row.reasons).most_common())
 
     @property
     def words(self) -> str:
-        """The verdict in one line, with the numbers behind it."""
+        """The verdict in one line, with the numbers behind it and the keys that it leaves out."""
+        sentences = [self._verdict_words]
+        for cluster_id, scope in self.key_scopes.items():
+            if not scope.complete and self._cluster_scope is None:
+                sentences.append(f"{cluster_id}: {scope.line}")
+            elif not scope.complete:
+                sentences.append(scope.others())
+        return ". ".join(sentence.removesuffix(".") for sentence in sentences)
+
+    @property
+    def _cluster_scope(self) -> KeyScope | None:
+        """What it covers, if all replicas belong to one cluster."""
+        return self.key_scopes.get(only_cluster(reading.replica for reading in self.readings))
+
+    @property
+    def _verdict_words(self) -> str:
         verdict = self.verdict.capitalize()
         count = len(self.rows)
+        scope = self._cluster_scope
         match self.verdict:
+            case SyncVerdict.NO_DIFFERENCE_SEEN if scope and len(self.readings) > 1:
+                return f"No differences found in {scope.keys}, on {self._replicas}"
+            case SyncVerdict.NO_DIFFERENCE_SEEN if scope and not self.readings[0].replica.name.startswith("hsm-"):
+                return f"Read {scope.keys} from {self.readings[0].replica.name}, which shows its HSMs as one token"
             case SyncVerdict.NO_DIFFERENCE_SEEN if len(self.readings) == 1:
                 return f"Nothing to compare: only {self.readings[0].replica.name} was read ({_keys(count)})"
             case SyncVerdict.NO_DIFFERENCE_SEEN:
@@ -197,7 +236,7 @@ class Report:
         joining = sum(bool(reading.replica.absent) for reading in self.unreadable)
         silent = len(self.unreadable) - joining
         by_cell = Counter(row.worst for row in self.unsettled)
-        gaps = []
+        gaps = [*self.unread_keys]
         if silent:
             gaps.append(f"could not read {silent} of {self._replicas}")
         if joining:
@@ -206,7 +245,7 @@ class Report:
             gaps.append(f"{_keys(by_cell[Cell.CHANGING])} changing")
         if by_cell[Cell.HEALING]:
             gaps.append(f"{_keys(by_cell[Cell.HEALING])} still being copied")
-        if self.scope.uneven:
+        if self.scope.uneven and not self.unread_keys:
             gaps.append("the visible keys match, but the numbers of hidden objects differ")
         return gaps
 
@@ -242,6 +281,14 @@ def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
     )
 
 
+def with_key_scopes(report: Report, key_scopes: Mapping[str, KeyScope], user_failures: Sequence[str]) -> Report:
+    """The report with what it covers of each cluster. It does not pass if a crypto user has failed to list keys."""
+    report = replace(report, key_scopes=key_scopes, user_failures=tuple(user_failures))
+    if user_failures and report.verdict.exit_code is ExitCode.OK:
+        return replace(report, verdict=SyncVerdict.INCOMPLETE)
+    return report
+
+
 def only_cluster(replicas: Iterable[Replica]) -> str:
     """The cluster to which all replicas belong; else empty."""
     cluster_ids = {replica.cluster_id for replica in replicas}
@@ -270,7 +317,7 @@ def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope
     if None not in totals:
         largest_total = max((total for total in totals if total is not None), default=None)
     return VisibleScope(
-        users=tuple(sorted({inventory.user for inventory in inventories})),
+        users=tuple(sorted({user for inventory in inventories for user in inventory.keys_by_user or [inventory.user]})),
         visible=max(visible_counts, default=0),
         total=largest_total,
         full=bool(inventories) and totals == visible_counts,
@@ -300,7 +347,7 @@ def _verdict(
         return SyncVerdict.ATTRIBUTES_DIFFER
     if unreadable == len(readings):
         return SyncVerdict.UNKNOWN
-    if unreadable or scope.uneven or worst.intersection(UNSETTLED):
+    if not all(map(_is_whole, readings)) or scope.uneven or worst.intersection(UNSETTLED):
         return SyncVerdict.INCOMPLETE
     if all_proved and len(readings) > 1:
         return SyncVerdict.IN_SYNC

@@ -38,8 +38,9 @@ from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED, cou
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.replicas.user_keys import NO_KEYS
 from hsmctl.sync.rules.sightings import key_sightings, with_problem_ids
-from hsmctl.token.rules.key import Identity, ObjectClass, text
+from hsmctl.token.rules.key import Identity, text
 
 _WORDS = {
     Cell.MISSING: "is missing on",
@@ -48,7 +49,6 @@ _WORDS = {
     Cell.HEALING: "is new and probably being copied to",
 }
 _LACKING = (Cell.MISSING, Cell.HEALING)
-_NO_KEYS = (ObjectClass.CERTIFICATE, ObjectClass.DATA)
 
 
 class ListedKey(NamedTuple):
@@ -65,12 +65,18 @@ ListedKeys = Mapping[Identity, Sequence[ListedKey]]
 
 
 def listed_by_name(report: Report, user: str) -> ListedKeys:
-    """The keys of HSMs that were read over PKCS#11."""
+    """The keys of HSMs that were read over PKCS#11, as this user and perhaps as further ones."""
+    listers: dict[Identity, str] = {}
+    for reading in report.readings:
+        if isinstance(reading.outcome, Ok):
+            for lister, keys in reading.outcome.value.keys_by_user.items():
+                for listed_key in keys:
+                    listers.setdefault(listed_key.identity, lister)
     hsm_ids = tuple(reading.replica.name for reading in report.readings)
     listed = {}
     for row in report.rows:
         key = SeenKey(label=text(row.identity.label), object_class=row.identity.object_class)
-        listed[row.identity] = [ListedKey(key, user, hsm_ids, row.agrees)]
+        listed[row.identity] = [ListedKey(key, listers.get(row.identity, user), hsm_ids, row.agrees)]
     return listed
 
 
@@ -79,11 +85,12 @@ def observe_tokens(report: Report, now: datetime) -> Observation:
     subject = Subject(Topic.TOKENS, " ".join(sorted(reading.replica.name for reading in report.readings)))
     observation = Observation(
         at=now,
-        scope=Scope(subjects=frozenset(() if report.unreadable else {subject})),
+        scope=Scope(subjects=frozenset(() if report.unreadable or report.unread_keys else {subject})),
         verdict=report.verdict,
         says=report.words,
+        unlisted_users=tuple(user for scope in report.key_scopes.values() for user in scope.open_users),
         key_count=count_keys(
-            row.identity.object_class for row in report.rows if row.identity.object_class not in _NO_KEYS
+            row.identity.object_class for row in report.rows if row.identity.object_class not in NO_KEYS
         ),
     )
     if observation.passed:
@@ -104,8 +111,11 @@ def observe_hsms(
     findings = list(with_problem_ids(_findings(report, listed, problems, now), problems))
     subjects: set[Subject] = set()
     sightings = {}
-    if every_hsm and not report.unreadable:
-        subjects = {UNATTRIBUTED_KEYS, UNEXPLAINED_VERDICT, *map(keys_of, users)}
+    has_whole_listings = not report.unreadable and report.unread_keys == report.user_failures
+    if every_hsm and has_whole_listings:
+        subjects = {UNEXPLAINED_VERDICT, *map(keys_of, users)}
+        if not report.user_failures:
+            subjects.add(UNATTRIBUTED_KEYS)
         subjects.update(Subject(Topic.LOGIN, user.lower()) for user in users)
         subjects.update(Subject(Topic.CHECK, level) for level in EvidenceLevel)
         sightings = _sightings(report, listed, problems, subjects)

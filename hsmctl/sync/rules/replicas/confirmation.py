@@ -14,7 +14,7 @@ from datetime import datetime, timedelta
 from hsmctl.state.rules.past_check import Cell, PastCheck
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report, judged
-from hsmctl.token.rules.key import Identity
+from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory
 
 KeyOnReplica = tuple[Identity, int]
@@ -42,10 +42,14 @@ def replicas_to_compare(report: Report) -> frozenset[int]:
 def with_proofs(second: Inventory, first: Inventory) -> Inventory:
     """The second inventory with the proofs from the first one, so that no key is used twice."""
     proofs = {(key.identity, key.material): key.proof for key in first.keys if key.proof}
-    keys = (replace(key, proof=proofs.get((key.identity, key.material))) for key in second.keys)
-    if proofs:
-        return replace(second, keys=tuple(keys))
-    return second
+    if not proofs:
+        return second
+
+    def proved(keys: Sequence[Key]) -> tuple[Key, ...]:
+        return tuple(key.answering(proofs.get((key.identity, key.material))) for key in keys)
+
+    keys_by_user = {user: proved(keys) for user, keys in second.keys_by_user.items()}
+    return replace(second, keys=proved(second.keys), keys_by_user=keys_by_user)
 
 
 def standing(report: Report, seen_twice: Collection[KeyOnReplica]) -> Report:

@@ -84,4 +84,5 @@ def _merged(name: str, readings: Sequence[Reading]) -> Reading:
             replica_holdings[key.identity] = (*replica_holdings.get(key.identity, ()), key)
         holdings = {**replica_holdings, **holdings}
     keys = tuple(key for holding in holdings.values() for key in holding)
-    return Reading(side, Ok(replace(inventories[0], keys=keys)))
+    unreadable = min((inventory.unreadable for inventory in inventories), key=len)
+    return Reading(side, Ok(replace(inventories[0], keys=keys, unreadable=unreadable)))

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from hsmctl.base.evidence import Ok
-from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.token.rules.hsm_limits import is_nearly_full, limits
 from hsmctl.token.rules.key import Identity, Key, MaterialKind, ObjectClass
@@ -36,11 +35,6 @@ class Remark:
 def remarks(report: Report) -> tuple[Remark, ...]:
     """The remarks on a report. Key pairs are checked on the first readable replica only."""
     return tuple(_remarks(report))
-
-
-def scarce(report: Report, least: int) -> tuple[ComparedKey, ...]:
-    """The keys that were found on fewer than `least` replicas."""
-    return tuple(row for row in report.rows if row.copies < least)
 
 
 def mismatched(keys: Iterable[Key]) -> tuple[Identity, ...]:

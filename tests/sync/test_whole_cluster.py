@@ -1,0 +1,233 @@
+"""Every way of checking a cluster covers the keys of all its crypto users, or says whose it leaves out."""
+
+import json
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.host.memory_clients import PointedConsoles
+from support.sync.applications import context_with_passwords, hold_keys, owned_key, stored_password
+from support.token.memory_tokens import FakeToken
+from support.world import CLUSTER, HSMS, World, aes, lab_context, three_hsms
+
+from hsmctl.base.errors import PinRefused
+from hsmctl.base.settings.entries import TokenEntry
+
+CLONE = "cluster-b2b3c4d5e6f"
+OWN, SHARED, CARD = aes("invoices"), aes("shared"), aes("card-data")
+SEEN_BY = {"invoices": {"crypto_user"}, "shared": {"crypto_user", "payments"}, "card-data": {"payments"}}
+
+
+class UserToken(FakeToken):
+    """Shows only the user's keys, and no total unless it is an HSM of the lab."""
+
+    def inventory(self, *, skip_unreadable=False):
+        if (self._name, self._user) in self._tokens.refused:
+            raise PinRefused(self._name, "the password was refused")
+        inventory = super().inventory()
+        keys = tuple(key for key in inventory.keys if self._user in SEEN_BY[key.identity.label.decode()])
+        total = inventory.total if self._name in HSMS else None
+        return replace(inventory, keys=keys, total=total, unreadable=self._tokens.unreadable.get(self._name, ()))
+
+
+class TwoUsers(World):
+    """The user payments has a key of its own."""
+
+    def prepare(self, folder):
+        self.folder = folder
+        self.keys_of_cli = (
+            owned_key(1, "invoices", "crypto_user"),
+            owned_key(2, "shared", "crypto_user", shared={"payments": "full"}),
+            owned_key(3, "card-data", "payments"),
+        )
+        hold_keys(self, *self.keys_of_cli)
+        self.tokens.held = {name: [OWN, SHARED, CARD] for name in (*HSMS, CLUSTER, CLONE)}
+        self.tokens.token_for = UserToken
+        self.tokens.refused = set()
+        self.tokens.unreadable = {}
+        return self
+
+    def context(self, *users, **settings):
+        return context_with_passwords(self.folder, *users, **settings)
+
+    def lab_context(self, *users):
+        return replace(lab_context(), passwords=self.context(*users).passwords)
+
+    def run(self, line, context):
+        return hsmctl(self, *line.split(), context=context, folder=self.folder)
+
+    def spoil(self, label, **fields):
+        keys = (replace(key, **fields) if key.label == label else key for key in self.keys_of_cli)
+        self.consoles.cluster.keys = tuple(keys)
+
+
+@pytest.fixture
+def world(tmp_path):
+    return TwoUsers().prepare(tmp_path)
+
+
+def test_a_stored_password_is_enough_to_find_a_key_of_another_user(world):
+    world.spoil("card-data", coverage="inconsistent")
+    ran = world.run("sync check", world.context("payments"))
+    assert ran.code == 1
+    assert "card-data" in ran.out
+
+
+def test_a_check_says_whose_keys_it_leaves_out(world):
+    ran = world.run("sync check", world.context())
+    assert ran.code == 0
+    assert "in 2 of 3 keys, on 3 HSMs. The other one, of payments, was compared by count." in ran.out
+    assert "config set passwords.payments" in ran.err
+    assert "of payments" in world.run("sync history -o json", world.context()).out
+    assert "all 3 keys of 2 crypto users" in world.run("sync check", world.context("payments")).out
+
+
+def test_a_password_that_cannot_be_read_costs_only_the_keys_of_its_user(world):
+    context = world.context("payments")
+    (world.folder / "payments.password").unlink()
+    assert world.run("sync check", context).code == 6
+    assert world.run("sync check --require-keys", replace(context, count_only_users=("Payments",))).code == 0
+    world.spoil("invoices", coverage="inconsistent")
+    ran = world.run("sync check", context)
+    assert ran.code == 1
+    assert "invoices" in ran.out
+    assert "payments" in ran.out
+
+
+@pytest.mark.parametrize("line", ["sync check", "sync check --min-copies 1", "metrics write {} --sync-every 5m"])
+def test_required_keys_fail_for_a_user_who_is_neither_listed_nor_accepted(world, line):
+    line = line.format(world.folder / "hsmctl.prom") + " --require-keys"
+    ran = world.run(line, world.context())
+    assert ran.code == 6
+    assert "The keys of payments were not listed" in ran.out + ran.err
+    assert "config set count_only_users payments --add" in ran.out + ran.err
+    accepted = world.run(line, world.context(count_only_users=("payments",)))
+    assert accepted.code == 0
+    assert "config set" not in accepted.err
+    world.clock.sleep(300)
+    assert world.run(line, world.context("payments")).code == 0
+
+
+def test_a_user_need_not_be_listed_if_counts_show_no_other_keys(world):
+    hold_keys(world, *world.keys_of_cli[:2])
+    ran = world.run("sync check --require-keys", world.context())
+    assert ran.code == 0
+    assert "AWS counts no keys of payments." in ran.out
+    world.estate.keys = {}
+    assert world.run("sync check --require-keys", world.context()).code == 6
+
+
+def test_the_user_of_kms_is_accepted_and_named(world):
+    hold_keys(world, *world.keys_of_cli, owned_key(4, "kms", "kmsuser"))
+    ran = world.run("sync check --require-keys", world.context("payments", "kmsuser"))
+    assert ran.code == 0
+    assert "of kmsuser, was compared by count" in ran.out
+    assert "kmsuser" not in world.consoles.cluster.attempts
+
+
+def test_the_hsms_of_the_lab_are_read_as_every_user(world):
+    world.tokens.held[HSMS[0]].remove(CARD)
+    ran = world.run("sync check --via lab-node", world.lab_context("payments"))
+    assert ran.code == 1
+    assert "card-data" in ran.out
+    assert "payments" in world.run("sync check --via lab-node", world.lab_context()).out
+
+
+def test_a_user_that_one_hsm_refuses_is_left_out_on_all(world):
+    world.tokens.refused.add((HSMS[0], "payments"))
+    answer = world.run("sync check --via lab-node -o json", world.lab_context("payments")).document["data"]
+    assert (answer["verdict"], answer["differences"]) == ("incomplete", [])
+    assert [other["user"] for other in answer["key_scopes"][CLUSTER]["unlisted"]] == ["payments"]
+
+
+def test_an_unreadable_key_is_not_called_missing_and_hides_no_other(world):
+    world.tokens.held[HSMS[0]].remove(OWN)
+    world.tokens.unreadable[HSMS[0]] = ("CKR_GENERAL_ERROR",)
+    assert world.run("sync check --via lab-node --require-keys", world.lab_context("payments")).code == 6
+    world.tokens.held[HSMS[1]].remove(CARD)
+    answer = world.run("sync check --via lab-node -o json", world.lab_context("payments")).document["data"]
+    assert [row["label"] for row in answer["differences"]] == ["card-data"]
+
+
+def test_a_deep_check_uses_a_shared_key_once(world):
+    assert world.run("sync check --deep", world.lab_context("payments")).code == 0
+    used = [label for name, label in world.tokens.used if name == HSMS[0]]
+    assert sorted(used) == [b"card-data", b"invoices", b"shared"]
+
+
+def diff_of_keys(world, context, second=CLONE):
+    answer = world.run(f"sync diff {CLUSTER} {second} -o json", context).document["data"]
+    return [row["label"] for row in answer["keys"]], answer["says"]
+
+
+def test_a_diff_compares_the_users_that_both_clusters_list(world):
+    original = three_hsms()
+    hsms = tuple(replace(hsm, hsm_id=f"{hsm.hsm_id[:-1]}x", address=f"{hsm.address}1") for hsm in original.hsms)
+    world.plane.held[CLONE] = replace(original, cluster_id=CLONE, hsms=hsms)
+    world.consoles = PointedConsoles(world.consoles.cluster, app1=(original.hsms[0].address,), app2=(hsms[0].address,))
+    world.tokens.held[CLONE].remove(CARD)
+    assert diff_of_keys(world, world.context("payments"))[0] == ["card-data"]
+    labels, says = diff_of_keys(world, world.context())
+    assert labels == []
+    assert "the keys of payments not compared" in says
+    world.tokens.refused.add((CLONE, "payments"))
+    assert diff_of_keys(world, world.context("payments"))[0] == []
+
+
+def test_a_token_outside_the_cluster_is_compared_with_one_user(world):
+    password = stored_password(world.folder, "onprem")
+    token = TokenEntry(name="onprem", module="/usr/lib/other.so", user="crypto_user", password=password)
+    labels, says = diff_of_keys(world, world.context("payments", tokens=(token,)), "onprem")
+    assert labels == []
+    assert "the keys of payments not compared" in says
+
+
+def test_a_baseline_needs_no_token_entry_and_covers_every_user(world):
+    file = world.folder / "keys.json"
+    assert world.run(f"sync check --save-baseline {file}", world.context("payments")).code == 0
+    saved = file.read_text()
+    ran = world.run(f"sync check --baseline {file} --save-baseline {file}", world.context())
+    assert ran.code == 6
+    assert "The keys of payments were not compared with the baseline" in ran.out
+    assert file.read_text() == saved
+    world.tokens.held[CLUSTER].remove(CARD)
+    ran = world.run(f"sync check --baseline {file}", world.context("payments"))
+    assert ran.code == 1
+    assert "card-data (secret-key) is missing" in ran.out
+
+
+def test_no_baseline_is_saved_without_the_keys_of_a_refused_user(world):
+    world.tokens.refused.add((CLUSTER, "payments"))
+    assert world.run(f"sync check --save-baseline {world.folder}/keys.json", world.context("payments")).code == 3
+    assert not (world.folder / "keys.json").exists()
+
+
+def test_an_old_baseline_is_compared_for_the_user_that_it_covers(world):
+    file = world.folder / "keys.json"
+    world.run(f"sync check --save-baseline {file}", world.context())
+    saved = json.loads(file.read_text())
+    file.write_text(json.dumps({name: saved[name] for name in ("schema", "taken_at", "keys")}))
+    ran = world.run(f"sync check --baseline {file}", world.context("payments"))
+    assert ran.code == 0
+    assert "The baseline has no keys of payments" in ran.out
+    assert "0 missing, 0 changed, 0 new" in ran.out
+
+
+@pytest.mark.parametrize(("least", "code", "copies"), [(3, 0, []), (4, 1, [3, 3, 3])])
+def test_copies_in_a_cluster_are_its_hsms(world, least, code, copies):
+    ran = world.run(f"sync check --min-copies {least} -o json", world.context("payments"))
+    assert ran.code == code
+    assert [row["copies"] for row in ran.document["data"]["scarce"]] == copies
+
+
+def test_a_key_that_an_hsm_lacks_has_fewer_copies(world):
+    world.spoil("card-data", coverage="inconsistent")
+    answer = world.run("sync check --min-copies 3 -o json", world.context("payments")).document["data"]
+    assert [(row["label"], row["copies"]) for row in answer["scarce"]] == [("card-data", 2)]
+
+
+def test_copies_are_not_counted_for_a_library_that_names_no_cluster(world):
+    token = TokenEntry(name="cloudhsm", module="/opt/cloudhsm/lib/libcloudhsm_pkcs11.so", user="crypto_user")
+    ran = world.run("sync check --min-copies 2", world.context(tokens=(token,)))
+    assert ran.code == 2
+    assert "config set tokens.cloudhsm.cluster" in ran.err
