@@ -53,6 +53,7 @@ from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
+from hsmctl.state.rules.initialization import ANCHOR
 from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.rules.next_steps import unconnected_step
 from hsmctl.sync.rules.situation import Situation
@@ -512,9 +513,21 @@ class ClientSetups(Service):
         return CustomerCas.for_cluster(self.connection, cluster)
 
     def _ca(self, path: str, cluster: Cluster) -> str:
-        """The certificate in this file or in the context's; raises Conflict if it is not the cluster's CA."""
-        pem = self._customer_cas(cluster).own(absolute(path))
-        self._customer_cas(cluster).ends(pem, cluster)
+        """The certificate in this file, else the context's or the one with which hsmctl initialized the cluster.
+
+        Raises:
+            Conflict: it is not the cluster's CA.
+        """
+        customer_cas = self._customer_cas(cluster)
+        try:
+            pem = customer_cas.own(absolute(path))
+            customer_cas.ends(pem, cluster)
+        except Conflict:
+            anchor = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
+            if path or not anchor:
+                raise
+            customer_cas.ends(anchor, cluster)
+            return anchor
         return pem
 
     def _changeable_state(self, host: str) -> ClientState:

@@ -18,10 +18,12 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings.hints import FILE
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import check_name
@@ -36,6 +38,8 @@ from hsmctl.initialization.rules.activation_steps import (
     second_admin_step,
 )
 from hsmctl.initialization.rules.up_steps import has_addresses
+from hsmctl.initialization.up_hosts import UpHosts
+from hsmctl.state.rules.initialization import ANCHOR
 
 _DIGEST_KEY = b"hsmctl activation"
 _PATH_IN_TEXT = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
@@ -111,14 +115,24 @@ class Activations(Service):
         return Precondition(what=what, holds=True)
 
     def _fix(self, cluster: Cluster, error: HsmctlError) -> str:
-        """The command that a new client host needs, else the error's own advice."""
+        """What a free client host needs, or how to get one; else the error's own advice."""
+        hosts = self.use(UpHosts)
+        name = hosts.activating_name(cluster)
+        if name is None:
+            return error.hint
+        check = hosts.activation_check(name, cluster)
+        if not check.holds:
+            return check.fix
         with suppress(HsmctlError):
-            state = self.connection.clients.look(self.use(CliActivation).host(cluster))
-            if not has_addresses(state, cluster) or not all(state.ca_files.values()):
-                command: str = Command("client fix", state.host, cluster=cluster.cluster_id)
-                if not self.connection.context_of(cluster).customer_ca:
-                    command += " --ca FILE"
-                return command
+            if not self.context.conveniences.joins_groups and self.use(Admissions).peers_of(cluster, name):
+                return Command("client add", name, cluster=cluster.cluster_id)
+            state = self.connection.clients.look(name)
+            trusts_cluster = all(pem and hosts.issued(pem, cluster) for pem in state.ca_files.values())
+            if not has_addresses(state, cluster) or not trusts_cluster:
+                knows_ca = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
+                if knows_ca or self.connection.context_of(cluster).customer_ca:
+                    return Command("client fix", name, cluster=cluster.cluster_id)
+                return Command("client fix", name, cluster=cluster.cluster_id, options={"--ca": FILE})
         return error.hint
 
     def _saving_step(self, ordinal: str, user: str, sink: str) -> Step:

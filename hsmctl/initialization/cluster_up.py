@@ -42,7 +42,7 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role, check_name
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
-from hsmctl.initialization.initialization import ANCHOR, Initializations
+from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
@@ -60,6 +60,7 @@ from hsmctl.initialization.rules.up_steps import (
     up_steps,
 )
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, ChosenHosts, UpHost, UpHosts, ca_file_checks, change_checks
+from hsmctl.state.rules.initialization import ANCHOR
 
 _NETWORK_SECONDS = 60.0
 _CA_HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --trust-anchor FILE"
@@ -266,7 +267,8 @@ class ClusterUp(Service):
         proofs = Proofs()
         # A plan that pauses for an offline CA sets the client up only when it is continued.
         if needs_signature(cluster) or any(step.action == UpAction.SET_UP_CLIENT for step in steps):
-            proofs += Proofs((*change_checks(hosts.main), *ca_file_checks(hosts.main, cluster, anchor)))
+            advice = self.use(UpHosts).new_host_advice(cluster)
+            proofs += Proofs((*change_checks(hosts.main, advice), *ca_file_checks(hosts.main, cluster, anchor)))
         if target.client.switch and hosts.main.use.cluster_ids:
             name = hosts.main.name
             warning = f"{name} is switched with configure --cluster-id, which needs cloudhsm:DescribeClusters there"

@@ -48,11 +48,10 @@ from hsmctl.initialization.io.hardware_identity import HardwareRoots
 from hsmctl.initialization.rules.up_steps import new_zones
 from hsmctl.initialization.up_hosts import UpHosts
 from hsmctl.state.io.initialization_files import InitializationStore
-from hsmctl.state.rules.initialization import Initialization
+from hsmctl.state.rules.initialization import ANCHOR, Initialization
 
 CSR = "csr.pem"
 SIGNED = "signed.pem"
-ANCHOR = "anchor.pem"
 NEW_CA = "new-ca.pem"
 """The certificate of a CA that was made for the cluster; it tells that CA's files from others of the same name."""
 _HARDWARE_FILES = {
@@ -297,12 +296,15 @@ class Initializations(Service):
         """Another machine may activate the cluster, so here every check of the client host can be waived."""
         (submission,) = (Submission.of(step.inputs) for step in steps if step.action == ClusterAction.INITIALIZE)
         if submission.host is None:
-            warning = "the context has no client host, so it is not known whether the cluster can be activated"
-            proofs += Proofs(warnings=(warning,))
+            warning = "the context has no client host, so it is not known whether the cluster can be activated; "
+            proofs = Proofs(warnings=(warning + self.use(UpHosts).new_host_advice(cluster),)) + proofs
         else:
-            host_proofs = self.use(HostProofs)
-            proofs += host_proofs.cli(submission.host, cluster).waivable()
-            proofs += host_proofs.network(submission.host, cluster, new_zones(steps), ())
+            is_free = self.use(UpHosts).activation_check(submission.host, cluster)
+            proofs = Proofs((is_free,)).waivable() + proofs
+            if is_free.holds or is_free.unknown:  # nobody is advised to admit another cluster's host
+                host_proofs = self.use(HostProofs)
+                proofs += host_proofs.cli(submission.host, cluster).waivable()
+                proofs += host_proofs.network(submission.host, cluster, new_zones(steps), ())
         title = f"initialize {cluster.cluster_id}"
         plan = self.connection.plan("cluster", title, cluster, steps, proofs.preconditions, warnings=proofs.warnings)
         return plan.waiving({ALLOW_UNREACHABLE: allow_unreachable})

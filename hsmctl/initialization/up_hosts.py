@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
+from hsmctl.base.settings.hints import HOST, NAME, set_client
 from hsmctl.base.text_format import shell_word, some
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
@@ -24,6 +25,7 @@ from hsmctl.initialization.rules.host_use import (
     foreign_side_entries,
     former_addresses,
     is_only_one_it_can_mean,
+    names_cluster,
     other_clusters,
     other_use,
     sign_of_use,
@@ -133,6 +135,29 @@ class UpHosts(Service):
                 return self.choose(cluster, may_switch=False).main.name
         return next(iter(names), None)
 
+    def activation_check(self, name: str, cluster: Cluster) -> Precondition:
+        """The host that `activating_name` chose can be given to the cluster without leaving another."""
+        check = Precondition(
+            what=f"{name} is free to activate the cluster",
+            problem="no client host could activate the cluster",
+            holds=False,
+        )
+        try:
+            host = self.judged(self.connection.clients.look(name), cluster)
+        except HsmctlError as error:
+            return replace(check, unknown=True, why=str(error), fix=error.hint)
+        if host.use and not names_cluster(host.state, cluster):
+            why = f"{name} is configured for {host.use}, and the cluster has no other host that is free"
+            return replace(check, why=why, fix=self.new_host_advice(cluster))
+        return replace(check, holds=True)
+
+    def new_host_advice(self, cluster: Cluster) -> str:
+        """How to give the cluster a client host of its own."""
+        advice = "add a host with cloudhsm-cli that serves no other cluster: " + set_client(NAME, host=HOST)
+        if self._listed_names(cluster):
+            advice += ", then " + new_section(self.context, cluster).command({"clients": NAME}, add=True)
+        return advice
+
     def judged(self, state: ClientState, cluster: Cluster) -> UpHost:
         """What a host's configuration means for the cluster."""
         trusts_cluster = all(self.issued(pem, cluster) for pem in state.ca_files.values())
@@ -187,7 +212,7 @@ def left_out_warning(host: str, why: str, cluster: Cluster) -> str:
     return f"{host} is not set up: {why}; to give it to this cluster later: " + command
 
 
-def change_checks(host: UpHost) -> Iterator[Precondition]:
+def change_checks(host: UpHost, new_host_advice: str) -> Iterator[Precondition]:
     """The client host can be changed, and doing so takes no other cluster away from its applications."""
     name = host.name
     yield Precondition(
@@ -197,7 +222,7 @@ def change_checks(host: UpHost) -> Iterator[Precondition]:
         why=host.state.locked,
         fix=host.state.unlock,
     )
-    fix = "add another client host to the context, or list one under clients in the cluster's table"
+    fix = new_host_advice
     waiver = ""
     if host.can_be_switched:
         fix += f"; if {shell_word(name)} no longer needs these HSMs: " + waive(SWITCH_CLIENT)

@@ -36,12 +36,12 @@ from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import FULL
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.cluster_up import ClusterUp
-from hsmctl.initialization.initialization import ANCHOR
 from hsmctl.initialization.playbook import AllClusterSteps
 from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, left_out_warning
 from hsmctl.initialization.up_resumption import UpResumption, switch_reason
+from hsmctl.state.rules.initialization import ANCHOR
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport

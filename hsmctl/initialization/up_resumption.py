@@ -84,7 +84,8 @@ class UpResumption(Service):
         proofs = host_proofs.cli(ending.host, cluster)
         proofs += host_proofs.network(ending.host, cluster, new_zones(steps), peers, pauses=pauses)
         host = self.use(UpHosts).judged(self.connection.clients.look(ending.host), cluster)
-        plan = replace(operation.plan, steps=(), preconditions=(*change_checks(host), *proofs.preconditions))
+        checks = change_checks(host, self.use(UpHosts).new_host_advice(cluster))
+        plan = replace(operation.plan, steps=(), preconditions=(*checks, *proofs.preconditions))
         reasons = {SWITCH_CLIENT: switch_reason(operation.plan), ALLOW_UNREACHABLE: ending.allow_unreachable or ""}
         check_preconditions(plan.waiving(reasons))
 

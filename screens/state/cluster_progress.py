@@ -21,9 +21,9 @@ from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
 from hsmctl.cluster.rules.offline_ca import continuation
 from hsmctl.connection import Connection
-from hsmctl.initialization.initialization import ANCHOR, SIGNED, Initializations
+from hsmctl.initialization.initialization import SIGNED, Initializations
 from hsmctl.initialization.rules.up_steps import NOUN, needs_activation, needs_signature, stages
-from hsmctl.state.rules.initialization import Initialization
+from hsmctl.state.rules.initialization import ANCHOR, Initialization
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 
 

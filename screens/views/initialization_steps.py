@@ -20,7 +20,8 @@ from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, lasting
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect
-from hsmctl.initialization.initialization import ANCHOR, SIGNED
+from hsmctl.initialization.initialization import SIGNED
+from hsmctl.state.rules.initialization import ANCHOR
 
 TO_DO: Span = ("○", TextRole.MUTED)
 _LABEL = 12

@@ -209,6 +209,23 @@ def test_a_blocked_path_is_waived_also_by_a_reason_that_is_given_with_the_confir
     assert region.states() == [ClusterState.ACTIVE]
 
 
+def test_cluster_init_says_first_that_no_host_is_free_and_its_advice_takes_none(region: Region) -> None:
+    name = region.by_hand()
+    init = ("cluster", "init", name, "--confirm", name[-6:])
+    region.clients.hosts["app1"] = ("10.0.0.5",)
+    refused = region.run(*init)
+    assert "hsmctl: no client host could activate the cluster" in refused.err
+    assert "config set clients.NAME.host HOST" in refused.err
+    assert region.states() == [ClusterState.UNINITIALIZED]
+
+    assert region.run(*init, *WAIVED).code == 0
+    region.plane.hsms.down["app1"] = Unreachable("app1", "it serves another cluster")
+    sinks = ("--sink", f"file:{region.folder}/admin", "--second-sink", f"file:{region.folder}/admin2")
+    activation = region.run("cluster", "activate", name, *sinks, "--dry-run")
+    assert "config set clients.NAME.host HOST" in activation.out
+    assert "client fix app1" not in activation.out
+
+
 def test_cluster_init_has_the_same_proofs_and_ends_with_the_risk(region: Region) -> None:
     name = region.by_hand()
     init = ("cluster", "init", name, "--confirm", name[-6:])

@@ -20,7 +20,7 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.cluster.backups import BackupDetails, Backups
-from hsmctl.cluster.rules.backup import BackupAge, Freshness
+from hsmctl.cluster.rules.backup import BackupAge, Freshness, new_backup_fix
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill
 
 _MARK_AND_LEVEL: Mapping[str, tuple[Mark, Level]] = {
@@ -299,6 +299,8 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
     for backup_age in backup_ages:
         if backup_age.freshness in STALE:
             code = ExitCode.NO
+        if backup_age.freshness in (Freshness.OLD, Freshness.NONE):
+            warnings.append(f"{backup_age.cluster_id}: " + str(new_backup_fix(backup_age.cluster_id)))
         if drill := backup_age.failed_drill:
             warnings.append(f"{drill} (" + next_drill(drill, backup_age.newest) + ")")
     rows = tuple(map(freshness_row, backup_ages))

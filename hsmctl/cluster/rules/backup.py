@@ -13,6 +13,7 @@ from typing import Any
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
 from hsmctl.base.errors import UsageError
+from hsmctl.base.fix import Fix
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure, without_failed
@@ -149,6 +150,15 @@ def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age:
     else:
         freshness = Freshness.OLD
     return BackupAge(cluster_id=cluster.cluster_id, freshness=freshness, newest=newest, age=age)
+
+
+def new_backup_fix(cluster_id: str) -> Fix:
+    """A backup cannot be ordered, but AWS takes one whenever an HSM is added or removed (user guide, backups)."""
+    says = (
+        "if AWS has taken none for a day, tell AWS Support. To get a backup now, add an HSM, "
+        "which is billed until you remove it"
+    )
+    return Fix(command=Command("hsm add", cluster=cluster_id), says=says, title="Add an HSM to get a backup")
 
 
 def awaits_first_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> bool:

@@ -186,9 +186,9 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         what=f"there is a READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
         problem=f"there is no READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
         holds=False,
-        fix="wait for the next daily backup ("
-        + Command("backup list", cluster=cluster.cluster_id)
-        + "), or "
+        fix="AWS takes a backup when an HSM is added or removed, so first scale to another size that is not 0 ("
+        + Command("cluster scale", cluster=cluster.cluster_id, options={"--to": Blank("N")})
+        + "), or rely on the backup of this removal with "
         + waive("--allow-old-backup"),
         waiver="--allow-old-backup",
     )

@@ -43,6 +43,13 @@ def other_use(state: ClientState, cluster: Cluster, unused_addresses: Collection
     return OtherUse(tuple(sorted(ids)), tuple(sorted(addresses)))
 
 
+def names_cluster(state: ClientState, cluster: Cluster) -> bool:
+    """Whether cloudhsm-cli has an entry with the cluster's id, as after `configure-cli add-cluster`."""
+    configurations = [component.configuration for component in state.components if component.name == "cli"]
+    entries = [entry for configuration in configurations if configuration for entry in configuration.clusters]
+    return any(entry.cluster_id == cluster.cluster_id for entry in entries)
+
+
 def foreign_side_entries(state: ClientState, cluster: Cluster) -> list[ConfiguredCluster]:
     """The entries of other clusters in files that no configure tool writes, as for CLOUDHSM_CONFIG_FILENAME."""
     entries: list[ConfiguredCluster] = []

@@ -103,7 +103,7 @@ _BACKUP = (
         _HIGH,
         "there should be a backup from the last 26 hours",
         "keys that are newer than the backup are lost with the cluster",
-        Command("backup list", cluster=SAME_CLUSTER),
+        Command("hsm add", cluster=SAME_CLUSTER),
         "CloudHSM user guide, backups; NIST SP 800-53 CP-9",
     ),
     rule(

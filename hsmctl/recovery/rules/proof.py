@@ -12,7 +12,7 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.base.text_format import age, counted
-from hsmctl.cluster.rules.backup import Freshness, awaits_first_backup, checked
+from hsmctl.cluster.rules.backup import Freshness, awaits_first_backup, checked, new_backup_fix
 from hsmctl.cluster.rules.past_drills import PastDrill, without_failed
 from hsmctl.cluster.rules.safety_checks import MOST_FRESH
 from hsmctl.recovery.rules.drill import DrillResult, DrillVerdict
@@ -63,7 +63,9 @@ def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
 def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> RecoveryFinding:
     """The age of the newest of these backups, judged as `backup check` does."""
     found = checked(cluster, backups, now, MOST_FRESH)
-    fix = Command("backup list", cluster=cluster.cluster_id)
+    fix = str(new_backup_fix(cluster.cluster_id))
+    if found.freshness is Freshness.NOT_APPLICABLE:
+        fix = Command("backup list", cluster=cluster.cluster_id)
     if found.newest is None:
         return RecoveryFinding("backup", BAD, "no READY backup (backups that failed a drill are not counted)", fix)
     says = f"{found.newest.backup_id} is {age(now, found.newest.created)} old"

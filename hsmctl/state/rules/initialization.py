@@ -8,6 +8,8 @@ from typing import Self
 
 from hsmctl.base.marks import Mark
 
+ANCHOR = "anchor.pem"
+"""The stored certificate of the CA that signed the cluster's CSR."""
 _WARNING_TAG = "warning: "
 _FINGERPRINT_TAG = ", SHA-256 "
 

@@ -13,7 +13,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.change.storage import Hold
-from hsmctl.cluster.rules.backup import Freshness, checked
+from hsmctl.cluster.rules.backup import Freshness, checked, new_backup_fix
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_failure
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.state.rules.observation import RECENT
@@ -128,7 +128,7 @@ def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]
     problem = replace(
         finding,
         severity=StatusSeverity.CRITICAL,
-        fix=Fix(command=Command("backup list", cluster=facts.cluster.cluster_id)),
+        fix=new_backup_fix(facts.cluster.cluster_id),
     )
     if backup_check.freshness is Freshness.FRESH:
         yield finding
@@ -138,7 +138,7 @@ def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]
         yield replace(problem, cause=Cause.MISSING, brief="no backup", says="there is no READY backup")
     elif facts.cluster.source_backup_id and facts.cluster.active_hsms:
         says = f"restored from {facts.cluster.source_backup_id}; AWS takes its first own backup within 24 hours"
-        yield replace(problem, severity=StatusSeverity.PENDING, cause=Cause.MISSING, brief="restored", says=says)
+        yield replace(finding, severity=StatusSeverity.PENDING, cause=Cause.MISSING, brief="restored", says=says)
 
 
 def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
