@@ -42,6 +42,7 @@ from hsmctl.sync.rules.last_copy import (
     user_remains,
     why_incomplete,
     with_earlier_waiver,
+    without_outdated_holders,
 )
 
 _SECONDS = 120.0
@@ -187,7 +188,7 @@ class _Search:
         own_look = report.observation
         if own_look and not any(look.at == own_look.at and look.follows == own_look.follows for look in looks):
             looks = (*looks, own_look)
-        return open_problems(looks, self._cluster, now)
+        return without_outdated_holders(open_problems(looks, self._cluster, now), looks)
 
     def _read_each_hsm(self, problems: Sequence[OpenProblem], evidence: ClusterEvidence) -> None:
         """A reading of keys becomes an observation. A login or host that has just failed is not tried again."""

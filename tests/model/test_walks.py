@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from support.model.walk import ACTIONS, SITUATIONS, judge_walks
 
-SEEDS = (217, 227, 259, 260, 266, 291, 313, 324)
+SEEDS = (6601, 6602, 6604, 6607, 6612, 6620, 6624, 6659, 6660, 6668, 6694)
 """Between them they take every kind of step, and reach each situation twice. Other weights need other seeds."""
 
 

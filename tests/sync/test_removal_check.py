@@ -456,6 +456,13 @@ def test_a_busy_cluster_with_slow_copies_needs_no_waiver(tmp_path):
     assert tally["passed"] == tally["tries"]
 
 
+def test_counts_that_can_be_older_than_a_passed_check_do_not_show_where_a_user_is(world):
+    assert hsmctl(world, "sync", "check", context=world.context).code == 0
+    add_bob(world, [B])
+    world.estate.free_users |= {A: (1019.0, 1019.0), B: (1020.0, 1020.0), C: (1020.0, 1020.0)}
+    assert "user repair bob" in planned(world, world.context, f"hsm remove {B}").out
+
+
 def test_late_counts_do_not_show_that_a_user_of_the_removed_hsm_is_still_on_another(world):
     add_bob(world, [A])
     world.estate.free_users |= {A: (1019.0, 1019.0), B: (1019.0, 1019.0), C: (1020.0, 1020.0)}

@@ -21,11 +21,11 @@ from hsmctl.base.text_format import counted, instant, printable, some
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.cluster.rules.count_gaps import by_minute, is_quiet, latest, recent
+from hsmctl.cluster.rules.count_gaps import FRESH, by_minute, is_quiet, latest, recent
 from hsmctl.cluster.rules.lasting_gaps import present_gap
 from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER
 from hsmctl.host.rules.user import FULL, HsmUser, Trouble
-from hsmctl.state.rules.observation import RECENT, Finding, Topic
+from hsmctl.state.rules.observation import RECENT, Finding, Observation, Subject, Topic
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -103,6 +103,19 @@ def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, le
         return finding.subject.topic is Topic.KEYS and finding.cause not in _SAME_VALUE
 
     return [problem for problem in problems if not problem.vanished_in and is_uneven(problem.finding)]
+
+
+def without_outdated_holders(problems: Sequence[OpenProblem], looks: Sequence[Observation]) -> list[OpenProblem]:
+    """Counts can be older than a check that found all users in order; they then show where a user was before that."""
+    passed_times = [look.at for look in looks if look.passed and Subject(Topic.USERS) in look.scope.subjects]
+    current_problems = []
+    for problem in problems:
+        follows_passed_check = any(problem.found_in.at - passed_at <= FRESH for passed_at in passed_times)
+        if problem.finding.subject.topic is Topic.USERS and follows_passed_check:
+            current_problems.append(replace(problem, finding=replace(problem.finding, holders=())))
+        else:
+            current_problems.append(problem)
+    return current_problems
 
 
 def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: ClusterEvidence, now: datetime) -> bool:
