@@ -56,6 +56,8 @@ def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
             more = f" (and {counted(len(judgement.problems) - 1, 'more problem')})"
         return mark, word, judgement.problems[0].says + more
     replicas_read = counted(len(report.readings) - len(report.unreadable), check.noun)
+    if report.unread_keys:
+        return mark, word, judgement.words
     if report.scope.uneven:
         return mark, word, f"The visible keys agree on {replicas_read}, but the numbers of other objects differ"
     if len(check.replicas) == 1:
@@ -74,6 +76,8 @@ def check_scope(check: SyncCheck) -> str:
         if check.coverage:
             return check.coverage.checked
         return ""
+    if key_scopes := check.report.key_scopes:
+        return " ".join([*(scope.line for scope in key_scopes.values()), "Users and policies were not compared."])
     scope = check.report.scope
     if scope.total is not None:
         hidden = scope.total - scope.visible

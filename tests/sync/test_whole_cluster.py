@@ -1,17 +1,22 @@
 """Every way of checking a cluster covers the keys of all its crypto users, or says whose it leaves out."""
 
 import json
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from support.command_run import hsmctl
-from support.host.memory_clients import PointedConsoles
+from support.host.memory_clients import MemoryConsole, PointedConsoles
 from support.sync.applications import context_with_passwords, hold_keys, owned_key, stored_password
 from support.token.memory_tokens import FakeToken
-from support.world import CLUSTER, HSMS, World, aes, lab_context, three_hsms
+from support.world import CLUSTER, HSMS, NOW, World, aes, lab_context, three_hsms
 
 from hsmctl.base.errors import PinRefused
 from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.host.rules.user import Role
+from hsmctl.integration.service_keys import find_replicas
+from hsmctl.token.rules.replica import Replica
 
 CLONE = "cluster-b2b3c4d5e6f"
 OWN, SHARED, CARD = aes("invoices"), aes("shared"), aes("card-data")
@@ -123,6 +128,54 @@ def test_the_user_of_kms_is_accepted_and_named(world):
     assert ran.code == 0
     assert "of kmsuser, was compared by count" in ran.out
     assert "kmsuser" not in world.consoles.cluster.attempts
+
+
+class WholeClusterCli:
+    """Stands in for IsolatedCli; every HSM has every key."""
+
+    def __init__(self, console):
+        self._console = console
+
+    @contextmanager
+    def open(self, name, address, deadline):
+        with ExitStack() as stack:
+            session = SimpleNamespace(serials=(name,) if name else HSMS)
+
+            def log_in(login):
+                keys, _ = stack.enter_context(self._console.login(login, Role.CRYPTO_USER)).keys()
+                session.keys = lambda verbose=True: keys
+
+            session.log_in = log_in
+            yield session
+
+
+def test_each_hsm_is_read_as_every_user_that_can_log_in(world, monkeypatch):
+    monkeypatch.setattr(MemoryConsole, "isolated", lambda console, _: WholeClusterCli(console))
+    context = world.context("payments")
+    assert "all 3 keys of 2 crypto users" in world.run("sync check --via each-hsm", context).out
+    assert world.run("sync check --via each-hsm --require-keys", world.context()).code == 6
+    stored_password(world.folder, "payments", "outdated")
+    world.consoles.cluster.attempts.clear()
+    answer = world.run("sync check --via each-hsm -o json", context).document["data"]
+    assert (answer["verdict"], answer["keys"]) == ("incomplete", 2)
+    assert world.consoles.cluster.attempts.count("payments") == 1
+
+
+def test_the_history_has_the_verdict_of_a_reading_that_misses_a_reported_key(world, monkeypatch):
+    monkeypatch.setattr(MemoryConsole, "isolated", lambda console, _: WholeClusterCli(console))
+    context = world.context("payments")
+    world.spoil("card-data", coverage="inconsistent")
+    assert world.run("sync check", context).code == 1
+    hold_keys(world, *world.keys_of_cli[:2])
+    world.clock.sleep(60)
+    assert world.run("sync check --via each-hsm", context).code == 6
+    assert world.history.checks(CLUSTER, NOW)[-1].verdict == "incomplete"
+
+
+def test_an_integration_needs_no_token_entry(world):
+    connection = world.hsmctl(world.context())
+    for cluster, token in (("", ""), (CLUSTER, ""), ("", CLUSTER), (CLUSTER, "a colleague's entry")):
+        assert find_replicas(connection, cluster, token) == (Replica.implied(CLUSTER),)
 
 
 def test_the_hsms_of_the_lab_are_read_as_every_user(world):

@@ -73,7 +73,7 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             str(error),
             EvidenceSeverity.UNSEEN,
             level,
-            headline=f"Could not log in as {user}: {error.why or error.what}",
+            headline=f"Could not log in as {user}: " + str(error).removeprefix(f"user {user}: "),
             effect="Its keys were not checked.",
         )
         if isinstance(error, PinRefused | LoginBlocked):

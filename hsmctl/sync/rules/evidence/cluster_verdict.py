@@ -209,9 +209,9 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
         else:
             yield ComparedItem("Quorum settings", "match", checked=True, kind=EvidenceKind.QUORUM)
     scope = evidence.key_scope
-    if scope and not scope.complete:
+    if scope and (scope.unseen_keys or not scope.complete):
         item = counted(scope.unseen_keys, "key") if scope.unseen_keys else "Other keys"
-        result = f"of {user_names(scope.unlisted_users)}, not listed"
+        result = f"of {user_names(scope.unlisted_users)}, not listed" if scope.unlisted else "only counted"
         yield ComparedItem(item, result, checked=False, kind=EvidenceKind.KEY)
 
 
