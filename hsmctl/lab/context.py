@@ -13,7 +13,7 @@ from hsmctl.lab.folder import LabFolder, write_private
 CRYPTO_USER = "ops_cu"
 """The crypto user of every lab cluster; its password is in the lab's secrets folder."""
 OTHER_USER = "batch_cu"
-"""The second crypto user of a lab with applications; no context lists its keys."""
+"""The second crypto user of a lab with applications; only the contexts of the demo have its password."""
 _ROOTS = ("aws-root.pem", "manufacturer-root.pem")
 
 
@@ -42,6 +42,7 @@ def write_context(lab: LabFolder, configuration: LabConfiguration, hosts: Sequen
         "# Written by the lab each time it starts.",
         *_table("[context.lab]", values),
         f'password = {{ file = "secrets/{CRYPTO_USER}" }}',
+        *(f'passwords.{user} = {{ file = "secrets/{user}" }}' for user in _other_users(configuration)),
         "",
         *_table("[context.lab.subnets]", configuration.subnets),
     ]
@@ -68,10 +69,11 @@ def ordinary_context(lab: LabFolder, configuration: LabConfiguration, name: str)
         values["ssh_config"] = str(lab.ssh_config)
     else:
         clients.append(_local_client(hosts[0]))
+    other_users = ("admin", *_other_users(configuration))
     lines = [
         *_table(f"[context.{name}]", values),
         f"password = {{ file = {_toml(str(lab.secret(CRYPTO_USER)))} }}",
-        f"passwords.admin = {{ file = {_toml(str(lab.secret('admin')))} }}",
+        *(f"passwords.{user} = {{ file = {_toml(str(lab.secret(user)))} }}" for user in other_users),
         "",
         *_table(f"[context.{name}.subnets]", configuration.subnets),
     ]
@@ -96,6 +98,14 @@ def write_profile(lab: LabFolder, configuration: LabConfiguration, name: str) ->
         f"credential_process = cat {shlex.quote(str(path))}",
     )
     return "\n".join([*lines, ""])
+
+
+def _other_users(configuration: LabConfiguration) -> tuple[str, ...]:
+    """The further crypto users whose passwords a context has. The demo covers all keys; a busy lab shows a gap."""
+    options = configuration.options
+    if options.history and options.key_changes:
+        return (OTHER_USER,)
+    return ()
 
 
 def _client(host: EmulatedHost) -> Mapping[str, str]:
