@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing
 from dataclasses import dataclass, field
 
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -14,7 +15,8 @@ from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.refusals import generate_or_explain
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
-from hsmctl.sync.key_coverage import Coverage, KeyCoverage
+from hsmctl.sync.key_coverage import Coverage, CoverageWatch, KeyCoverage
+from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, ObjectClass, check_spec, text
@@ -124,60 +126,67 @@ class Keys(Service):
         break_glass = self.connection.check_may_write()
         if not replicas:
             raise no_hsm_error()
-        login = self.connection.login(replicas[0])
+        first = replicas[0]
+        login = self.connection.login(first)
         deadline = self.clock.monotonic() + seconds
-        if not allow_duplicate:
-            self._check_name(spec, replicas, seconds)
-            self.use(KeyProblems).check_label(replicas[0], ObjectClass.SECRET, spec.label)
-        where = {"on": replicas[0].name, "cluster_id": replicas[0].cluster_id or None}
-        self.journal.append("key-generate", {"spec": spec, **where, "break_glass": break_glass})
-        keys = self._make(replicas[0], login, spec, access, deadline)
-        seen_on: tuple[str, ...] = (replicas[0].name,)
-        try:
-            created = self.seen(keys, replicas, seconds=deadline - self.clock.monotonic())
-            seen_on = created.seen_on
-        finally:
-            self.journal.append("key-generated", {"label": spec.label, "seen_on": seen_on})
+        where = {"on": first.name, "cluster_id": first.cluster_id or None}
+        with closing(self.use(KeyCoverage).watch(replicas)) as watch, ExitStack() as conversation:
+            token = conversation.enter_context(self._opened(first, login, deadline))
+            watch.log_in()
+            if not allow_duplicate:
+                self._check_name(spec, token, replicas, deadline - self.clock.monotonic())
+            self.journal.append("key-generate", {"spec": spec, **where, "break_glass": break_glass})
+            keys = self._make(first, token, spec, access)
+            seen_on: tuple[str, ...] = (first.name,)
+            try:
+                listed = _listed_if_possible(first, token)
+                conversation.close()  # another token may wait for its SoftHSM folder
+                created = self._seen(keys, replicas, listed, watch, deadline)
+                seen_on = created.seen_on
+            finally:
+                self.journal.append("key-generated", {"label": spec.label, "seen_on": seen_on})
         return created
 
-    def _check_name(self, spec: KeySpec, replicas: Sequence[Replica], seconds: float) -> None:
-        """Refuse a label or id that is in use, or that could not be looked for.
+    def _opened(self, replica: Replica, login: Login, deadline: float) -> AbstractContextManager[Token]:
+        if replica.absent:
+            raise Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
+        return self.connection.tokens.open(replica, login, deadline)
+
+    def _check_name(self, spec: KeySpec, token: Token, replicas: Sequence[Replica], seconds: float) -> None:
+        """Refuse a label or id that is in use, or that could not be looked for; `token` is the first replica.
 
         One token of a cluster shows all its keys. Where HSMs are read singly, each ACTIVE one may have the label.
         """
         first, *others = replicas
-        asked = [first, *(other for other in others if other.is_single_hsm and not other.absent)]
-        errors: dict[str, HsmctlError] = {}
-        for reading in self._readings(asked, seconds):
+        _check_name_is_free(spec, token.inventory(), first)
+        errors = []
+        for reading in self._readings([other for other in others if other.is_single_hsm and not other.absent], seconds):
             if isinstance(reading.outcome, Ok):
                 _check_name_is_free(spec, reading.outcome.value, reading.replica)
             else:
-                errors[reading.replica.name] = reading.outcome.error
-        if first.name in errors:
-            raise errors[first.name]
-        for error in errors.values():
+                errors.append(reading.outcome.error)
+        for error in errors:
             raise Unreachable(f"cannot check that label {text(spec.label)!r} is free", str(error), error.hint)
+        self.use(KeyProblems).check_label(first, ObjectClass.SECRET, spec.label)
 
     def _readings(self, replicas: Sequence[Replica], seconds: float) -> Iterable[Reading]:
-        from hsmctl.sync.replica_check import ReplicaChecks  # it loads the comparison, which a listing does not need
+        if not replicas:
+            return ()
+        from hsmctl.sync.replica_check import ReplicaChecks  # it loads the comparison, which one token does not need
 
         return self.use(ReplicaChecks).readings(replicas, seconds=seconds)
 
-    def _make(
-        self, replica: Replica, login: Login, spec: KeySpec, access: KeyAccess, deadline: float
-    ) -> tuple[Key, ...]:
+    def _make(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
         """Create the objects, and record in the journal whether they exist or whether that is unknown."""
-        request_sent = False
         try:
-            with self.connection.tokens.open(replica, login, deadline) as token, creating(spec.label):
-                request_sent = True
+            with creating(spec.label):
                 if access.has_quorum:
                     from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
 
                     return narrowed_to_spec(token, self.use(NewKeyAccess).generate(replica, token, spec, access), spec)
                 return narrowed_to_spec(token, generate_or_explain(replica, token, spec), spec)
         except (HsmctlError, KeyboardInterrupt) as error:
-            kind = "key-generate-unknown" if request_sent and is_uncertain(error) else "key-not-generated"
+            kind = "key-generate-unknown" if is_uncertain(error) else "key-not-generated"
             self.journal.append(kind, {"label": spec.label, "error": str(error) or "interrupted"})
             raise
 
@@ -186,31 +195,51 @@ class Keys(Service):
 
         The objects must be listed as the first replica shows them.
         """
-        deadline = self.clock.monotonic() + seconds
+        with closing(self.use(KeyCoverage).watch(replicas)) as watch:
+            return self._seen(keys, replicas, {}, watch, self.clock.monotonic() + seconds)
+
+    def _seen(
+        self,
+        keys: tuple[Key, ...],
+        replicas: Sequence[Replica],
+        listed: Mapping[str, Inventory],
+        watch: CoverageWatch,
+        deadline: float,
+    ) -> CreatedKeys:
+        """As `seen`; `listed` has what replicas have listed since the objects were created, by their names."""
         wanted = {(key.identity, key.material) for key in keys}
+        inventories = dict(listed)
+
+        def lacks_keys(replica: Replica) -> bool:
+            inventory = inventories.get(replica.name)
+            return inventory is None or not wanted <= {(key.identity, key.material) for key in inventory.keys}
+
+        waiting = [*filter(lacks_keys, replicas)]
         while True:
-            seconds_left = max(0.5, deadline - self.clock.monotonic())
-            readings = [*self._readings(replicas, seconds_left)]
-            seen_on = {
-                reading.replica.name
-                for reading in readings
-                if isinstance(reading.outcome, Ok)
-                and wanted <= {(key.identity, key.material) for key in reading.outcome.value.keys}
-            }
-            if len(seen_on) == len(replicas) or self.clock.monotonic() >= deadline:
-                names = [replica.name for replica in replicas]
-                all_keys = next(
-                    (reading.outcome.value.keys for reading in readings if isinstance(reading.outcome, Ok)), ()
-                )
-                return CreatedKeys(
-                    keys=keys,
-                    made_on=replicas[0].name,
-                    seen_on=tuple(name for name in names if name in seen_on),
-                    missing_on=tuple(name for name in names if name not in seen_on),
-                    fingerprints=fingerprints_for_uris(all_keys),
-                    coverage=self.use(KeyCoverage).wait(replicas, [key.identity for key in keys], deadline),
-                )
+            for reading in self._readings(waiting, max(0.5, deadline - self.clock.monotonic())):
+                if isinstance(reading.outcome, Ok):
+                    inventories[reading.replica.name] = reading.outcome.value
+            waiting = [*filter(lacks_keys, waiting)]
+            if not waiting or self.clock.monotonic() >= deadline:
+                break
             self.clock.sleep(0.2)
+        all_keys = next((inventory.keys for inventory in inventories.values()), ())
+        return CreatedKeys(
+            keys=keys,
+            made_on=replicas[0].name,
+            seen_on=tuple(replica.name for replica in replicas if replica not in waiting),
+            missing_on=tuple(replica.name for replica in waiting),
+            fingerprints=fingerprints_for_uris(all_keys),
+            coverage=watch.wait([key.identity for key in keys], deadline),
+        )
+
+
+def _listed_if_possible(replica: Replica, token: Token) -> dict[str, Inventory]:
+    """What an open token lists, by its name; nothing if that fails, so that it is opened again."""
+    try:
+        return {replica.name: token.inventory()}
+    except (DeviceError, Unreachable):
+        return {}
 
 
 def _check_name_is_free(spec: KeySpec, inventory: Inventory, replica: Replica) -> None:

@@ -3,10 +3,13 @@
 The host is a lab's sshd behind a relay that delays data and limits no bandwidth. Both programs use SoftHSM there,
 hsmctl with its real agent. The lab's cluster shows what the checks before a login to a cluster add. Ratios are medians
 of runs taken in turn.
+
+    scripts/bench remote [OTHER]    with the path of another hsmctl, only `key generate` is measured, against that one
 """
 
 import os
 import re
+import secrets
 import statistics
 import subprocess
 import sys
@@ -23,6 +26,7 @@ sys.path.append(str(ROOT / "tests"))
 from support.host.relay import Relay
 
 DELAY = 0.05
+LONG_DELAY = 0.25
 ROUNDS = 5
 SIGNATURES = 5_000
 CONTEXT = f"""
@@ -41,6 +45,7 @@ password = {{ file = "pin" }}
 
 
 def main() -> None:
+    others = [str(Path(program).absolute()) for program in sys.argv[1:]]
     with scratch_lab() as lab:
         os.chdir(lab.folder)
         lab.up(hsms=2, seed_keys=2, delay=0)
@@ -52,7 +57,10 @@ def main() -> None:
             AWS_CONFIG_FILE=f"{lab.folder}/aws",
             AWS_ENDPOINT_URL=lab.env["AWS_ENDPOINT_URL"],
         )
-        measure(delayed(lab.home / "client" / "ssh_config"))
+        relay = delayed(lab.home / "client" / "ssh_config")
+        measure_generate(relay, [HSMCTL, *others])
+        if not others:
+            measure(relay)
 
 
 def tokens() -> str:
@@ -74,6 +82,27 @@ def delayed(ssh_config: Path) -> Relay:
     return relay
 
 
+def measure_generate(relay: Relay, programs: list[str]) -> None:
+    """`key generate` on the cluster. The time that a much longer delay adds gives its round trips in turn."""
+
+    def generate(program: str) -> Cost:
+        return run([program, "-c", "prod", "key", "generate", "ec", "--label", secrets.token_hex(4), "--for", "sign"])
+
+    rounds = [[generate(program) for program in programs] for _ in range(ROUNDS)]
+    costs = list(zip(*rounds, strict=True))
+    for program, own_costs in zip(programs, costs, strict=True):
+        relay.delay = LONG_DELAY
+        added = min(generate(program).seconds for _ in range(2)) - min(cost.seconds for cost in own_costs)
+        relay.delay = DELAY
+        remark = f"{added / (2 * (LONG_DELAY - DELAY)):.0f} round trips"
+        if program == HSMCTL:
+            show("key generate on the cluster", median(own_costs), remark)
+        else:
+            show(
+                "the same with the other", median(own_costs), f"{remark}; ours takes {ratio(costs[0], own_costs):.2f} x"
+            )
+
+
 def measure(relay: Relay) -> None:
     connections = []
 
@@ -87,7 +116,7 @@ def measure(relay: Relay) -> None:
     Path("message").write_text("release")
     key("far", "generate rsa --label signer --for sign --on small")
     key("far", "generate aes --label data --for data --on small")
-    show("key generate on the cluster", key("prod", "generate rsa --label signer --for sign"))
+    key("prod", "generate rsa --label signer --for sign")
     sign = "sign signer message --algorithm rsa-pkcs --out out"
     tool_sign = f"--sign -m SHA256-RSA-PKCS -i {Path('message').absolute()}"
     rounds = [(key("far", f"{sign} --on small"), key("prod", sign), tool("small", tool_sign)) for _ in range(ROUNDS)]

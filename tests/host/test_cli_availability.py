@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from hsmctl.base.alarm import time_limit_error
 from hsmctl.base.errors import Conflict, TimedOut
-from hsmctl.host.io.cli_answers import answer
 from hsmctl.host.io.cli_session import CliSession
+from hsmctl.host.rules.user import HsmInfo
 
 
 class SlowDialog:
     """Knows its HSMs, and answers nothing else in time."""
 
-    def __init__(self, hsms):
-        self._hsms = [{"serial-number": f"S-{number}"} for number in range(hsms)]
+    connected_hsms = None
 
-    def ask(self, line):
-        if line != "cluster hsm-info":
-            raise time_limit_error()
-        return answer(line, json.dumps({"error_code": 0, "data": {"hsms": self._hsms}}))
+    def __init__(self, count):
+        self._count = count
+
+    def hsms(self):
+        return (HsmInfo(serial="S"),) * self._count
+
+    def ask(self, _line):
+        raise time_limit_error()
 
 
 @pytest.mark.parametrize(

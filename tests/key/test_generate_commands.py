@@ -6,9 +6,10 @@ from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
+from support.token.memory_tokens import FakeToken
 from support.world import ACCOUNT, HSMS, World, lab_context
 
-from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.errors import DeviceError, ExitCode, Unreachable
 from hsmctl.base.settings import Context
 
 
@@ -54,11 +55,16 @@ def test_no_key_is_created_if_an_hsm_could_not_be_asked_for_the_label(unread: st
     assert world.tokens.held == World().tokens.held
 
 
+class FullToken(FakeToken):
+    def generate(self, spec):
+        raise DeviceError("the HSM refused", "it is full", ckr="CKR_DEVICE_MEMORY")
+
+
 def test_the_journal_records_start_and_end() -> None:
     world = World()
     hsmctl(world, "key", "generate", "AES", "--label", "payments")
-    world.tokens.errors[HSMS[0]] = Unreachable(HSMS[0], "down")
-    hsmctl(world, "key", "generate", "AES", "--label", "refunds", "--deadline", "1s", "--allow-duplicate")
+    world.tokens.token_for = FullToken
+    hsmctl(world, "key", "generate", "AES", "--label", "refunds")
 
     kinds = [record["kind"] for record in world.journal.written]
     assert kinds == ["key-generate", "key-generated", "key-generate", "key-not-generated"]

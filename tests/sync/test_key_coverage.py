@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+import threading
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,13 +13,14 @@ from support.host.memory_clients import MemoryConsoles
 from support.world import CLUSTER, HSMS, World, aes, aws_context
 
 from hsmctl.aws.cluster import HsmState
-from hsmctl.base.errors import ExitCode, Partial
+from hsmctl.base.errors import ExitCode, Partial, PinRefused
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.replication_check import ReplicationCheck, replication_check
 from hsmctl.sync.canary import LABEL
-from hsmctl.token.rules.key import ObjectClass
+from hsmctl.sync.key_coverage import KeyCoverage
+from hsmctl.token.rules.key import Identity, ObjectClass
 
 LIBRARY = TokenEntry(
     name="prod", module="/opt/lib.so", cluster=CLUSTER, user="crypto_user", password=Source(SourceKind.PROMPT)
@@ -68,6 +70,32 @@ def test_the_answer_follows_the_coverage(
     ran = hsmctl(world, *COMMANDS[command], context=CONTEXT, folder=tmp_path)
     assert (ran.code, says in ran.out) == (codes[command], True), ran.out + ran.err
     assert world.consoles.cluster.attempts == ["crypto_user"]
+
+
+def test_each_half_of_a_pair_counts_and_the_token_is_opened_once(world: World, tmp_path: Path) -> None:
+    report(world, "full")
+    (key,) = world.consoles.cluster.keys
+    world.consoles.cluster.keys = tuple(
+        replace(key, coverage=coverage, attributes={**key.attributes, "class": object_class})
+        for object_class, coverage in (("private-key", "full"), ("public-key", "inconsistent"))
+    )
+    identities = [Identity(half, KEY_ID, NEW.encode()) for half in (ObjectClass.PRIVATE, ObjectClass.PUBLIC)]
+    connection = world.hsmctl(CONTEXT)
+    coverages = connection.use(KeyCoverage)
+    assert coverages.wait([connection.token("prod")], identities[:1], 0.0).everywhere
+    assert coverages.wait([connection.token("prod")], identities, 0.0).everywhere is False
+
+    hsmctl(world, *COMMANDS["generate"], context=CONTEXT, folder=tmp_path)
+    assert len(world.tokens.logins) == 1
+
+
+def test_cloudhsm_cli_gets_no_password_that_the_token_has_refused(world: World, tmp_path: Path) -> None:
+    world.tokens.errors["prod"] = PinRefused("prod", "CKR_PIN_INCORRECT")
+    threads_before = set(threading.enumerate())
+    assert hsmctl(world, *COMMANDS["generate"], context=CONTEXT, folder=tmp_path).code == ExitCode.DENIED
+    for thread in set(threading.enumerate()) - threads_before:
+        thread.join(10)
+    assert world.consoles.cluster.attempts == []
 
 
 @pytest.mark.parametrize("command", COMMANDS)

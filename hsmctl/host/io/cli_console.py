@@ -1,8 +1,8 @@
 """Runs cloudhsm-cli on client hosts and on this machine, in interactive sessions.
 
 One session serves all commands without a login and stays open, because every new process connects to every HSM again.
-Each login has its own session. The password is sent at the prompt: cloudhsm-cli also accepts environment variables, but
-root and other processes of the same user can read those. Before every login `user list` is read.
+A login takes that session over and ends it. The password is sent at the prompt: cloudhsm-cli also accepts environment
+variables, but root and other processes of the same user can read those. Before every login `user list` is read.
 
 SDK 5 addresses clusters and never a single HSM, so every answer covers the HSMs that the host is connected to. A change
 that ends in Unreachable may have happened; check before repeating it.
@@ -14,7 +14,6 @@ import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from functools import cached_property
 from typing import TYPE_CHECKING
 
 from hsmctl.base.clock import Clock
@@ -88,11 +87,17 @@ class CliConsole:
         self._cli = entry.cli or CLI
         self._has_own_file = bool(config)
         self._config = config or f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
+        self._usual_ca_path = f"{entry.config_folder or CLI_FOLDER}/customerCA.crt"
+        self._usual_ca = ""
+        """Read together with the configuration, which nearly always names this file."""
         self._cluster_id = cluster_id
         self._gate = gate
         self._clock = clock
         self._stack = stack
         self._reader_lock = threading.Lock()
+        # No cached_property: in Python 3.11 it has one lock for all instances, so hosts would wait for each other.
+        self._known_configuration: ClientConfiguration | None = None
+        self._open_reader: CliDialog | None = None
         self.host = entry.name
 
     def version(self) -> str:
@@ -117,7 +122,7 @@ class CliConsole:
 
     def hsms(self) -> tuple[HsmInfo, ...]:
         """The HSMs that this host is connected to."""
-        return read.hsms(self._run("cluster hsm-info"))
+        return self._reader.hsms()
 
     def users(self) -> tuple[HsmUser, ...]:
         """All users of the cluster."""
@@ -141,6 +146,9 @@ class CliConsole:
 
     def trusted_ca(self) -> str:
         """The CA file that the configuration names for the cluster; empty if it cannot be read."""
+        entry = self._configuration.of(self._cluster_id)
+        if entry and entry.ca_file == self._usual_ca_path:
+            return self._usual_ca
         return read_trusted_ca(self._files, self._configuration, self._cluster_id)
 
     def activate(self, password: Secret) -> None:
@@ -171,7 +179,7 @@ class CliConsole:
         self._check_user(login, role, factor)
         entry = self._configuration.of(self._cluster_id)
         checks_availability = role is Role.CRYPTO_USER and entry is not None and entry.availability_check
-        with self._conversation() as conversation:
+        with closing(self._take_reader()) as conversation:
             session = CliSession(conversation, self._files, login.user, checks_availability=checks_availability)
             self._log_in(session, login, self.host, role, factor)
             try:
@@ -254,10 +262,18 @@ class CliConsole:
         with self._reader_lock:
             return self._reader.ask(words)
 
-    @cached_property
+    def _take_reader(self) -> CliDialog:
+        """The session without a login, which the next command then starts anew."""
+        conversation = self._reader
+        self._open_reader = None
+        return conversation
+
+    @property
     def _reader(self) -> CliDialog:
         """The session for commands without a login."""
-        return self._stack.enter_context(self._conversation())
+        if self._open_reader is None:
+            self._open_reader = self._stack.enter_context(self._conversation())
+        return self._open_reader
 
     @contextmanager
     def _conversation(self) -> Iterator[CliDialog]:
@@ -274,10 +290,15 @@ class CliConsole:
         words = ("env", f"CLOUDHSM_CONFIG_FILENAME={self._config}", self._cli, *arguments)
         return self._client_host.open_terminal(words, time.monotonic() + CONNECT_SECONDS)
 
-    @cached_property
+    @property
     def _configuration(self) -> ClientConfiguration:
+        if self._known_configuration is None:
+            self._known_configuration = self._read_configuration()
+        return self._known_configuration
+
+    def _read_configuration(self) -> ClientConfiguration:
         try:
-            text = self._files.read(self._config)
+            text, self._usual_ca = self._files.read_with_optional(self._config, self._usual_ca_path)
         except Conflict:
             if not self._has_own_file:
                 check_no_sdk3(self._files, self.host, self._config.rpartition("/")[0])

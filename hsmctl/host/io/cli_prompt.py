@@ -15,8 +15,9 @@ from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.hints import FILE, NAME, set_client
 from hsmctl.base.text_format import printable
-from hsmctl.host.io.cli_answers import LOG_START, CliAnswer, answer, cleaned, envelopes, without_log
+from hsmctl.host.io.cli_answers import LOG_START, CliAnswer, answer, cleaned, envelopes, hsms, without_log
 from hsmctl.host.io.terminal import Terminal
+from hsmctl.host.rules.user import HsmInfo
 
 Reply = Secret | Callable[[], str]
 """The answer to a question: a secret, or a function that makes it, such as one that signs a file."""
@@ -54,6 +55,8 @@ class CliDialog:
         self._client = client
         self._clock = clock
         self._seconds = seconds
+        self.connected_hsms: int | None = None
+        """How many HSMs `hsms` has listed last."""
         self._read(_START, self._deadline())
 
     def ask(self, line: str, replies: Mapping[str, Reply] | None = None) -> CliAnswer:
@@ -81,6 +84,12 @@ class CliDialog:
         if _ends_with_prompt(printed):
             printed = printed.removesuffix(_last_line(printed))
         return answer(what, printed)
+
+    def hsms(self) -> tuple[HsmInfo, ...]:
+        """The HSMs that the session is connected to."""
+        connected = hsms(self.ask("cluster hsm-info"))
+        self.connected_hsms = len(connected)
+        return connected
 
     def close(self) -> None:
         """End the session, and with it the tokens that were created in it."""

@@ -47,13 +47,10 @@ class CliSession:
         self._files = files
         self._user = user
         self._checks_availability = checks_availability
-        self._connected_hsms: int | None = None
 
     def hsms(self) -> tuple[HsmInfo, ...]:
         """The HSMs that this session is connected to."""
-        hsms = read.hsms(self._conversation.ask("cluster hsm-info"))
-        self._connected_hsms = len(hsms)
-        return hsms
+        return self._conversation.hsms()
 
     def log_in(self, login: Login, role: Role, factor: SigningKey | None, cluster_id: str = "") -> None:
         """Log in with the password, and with the MFA key if there is one; by default to the session's cluster."""
@@ -228,7 +225,7 @@ class CliSession:
         if not self._checks_availability:
             return self._conversation.ask(line)
         what = line.partition(" --")[0]
-        if (self._connected_hsms or len(self.hsms())) < NEEDED_HSMS:
+        if (self._conversation.connected_hsms or len(self.hsms())) < NEEDED_HSMS:
             why = "cloudhsm-cli is connected to one HSM, and its key availability check needs two HSMs"
             raise Conflict(what, why, one_hsm_fix("cli"))
         PROGRESS.debug(waiting_for(f"waiting for cloudhsm-cli {what}"))

@@ -20,6 +20,12 @@ from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluste
 SECONDS = 30.0
 
 _READ = ("sh", "-c", 'IFS= read -r path && LC_ALL=C cat -- "$path"')
+_READ_WITH_OPTIONAL = (
+    "sh",
+    "-c",
+    '''IFS= read -r path; IFS= read -r other; tr -d '\\000' 2>/dev/null <"$other"; printf '\\0'
+LC_ALL=C cat -- "$path"''',
+)
 _WRITE = ("sh", "-c", 'umask 077; IFS= read -r path && cat > "$path"')
 _MAKE_FOLDER = ("sh", "-c", "umask 077; mktemp -d")
 _EXISTS = ("sh", "-c", 'IFS= read -r path && test -e "$path"')
@@ -43,7 +49,15 @@ class HostFiles:
             Conflict: there is no such file.
             Denied: this user cannot read it.
         """
-        run = self.run(_READ, f"{path}\n".encode())
+        return self._output(_READ, path)
+
+    def read_with_optional(self, path: str, optional_path: str) -> tuple[str, str]:
+        """As `read`, and in the same round trip a second text file, which is empty if it cannot be read."""
+        optional_text, _, text = self._output(_READ_WITH_OPTIONAL, path, optional_path).partition("\0")
+        return text, optional_text
+
+    def _output(self, command: tuple[str, ...], path: str, *other_paths: str) -> str:
+        run = self.run(command, "".join(f"{line}\n" for line in (path, *other_paths)).encode())
         if run.status:
             raise _unreadable(self._host.name, path, run.stderr.decode(errors="replace"))
         return run.stdout.decode(errors="replace")

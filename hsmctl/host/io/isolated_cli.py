@@ -56,7 +56,7 @@ class IsolatedCli:
         """
         with ExitStack() as stack:
             terminal, dialog = self._start(address, deadline, stack)
-            serials = tuple(hsm.serial for hsm in read.hsms(dialog.ask("cluster hsm-info")))
+            serials = tuple(hsm.serial for hsm in dialog.hsms())
             if address and one_hsm.CONNECTED.encode() not in terminal.first_output:
                 raise Unreachable(
                     "cloudhsm-cli", f"it did not connect to {address}", Command("net probe", cluster=SAME_CLUSTER)

@@ -142,6 +142,9 @@ class MemorySession:
         self._cluster = cluster
         self._user = user
 
+    def hsms(self) -> tuple[HsmInfo, ...]:
+        return tuple(HsmInfo(serial=hsm) for hsm in self._cluster.reached())
+
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         self._approved(QuorumTopic.USER, approval)
         self._cluster.each(lambda users: users.setdefault(name, Stored(role, password.reveal())))
