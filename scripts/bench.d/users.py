@@ -15,6 +15,7 @@ from measuring import HSMCTL, PYTHON, ScratchLab, median, run, scratch_lab, show
 from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load
 from hsmctl.connection import Connection
+from hsmctl.host.rules.user import Role
 from hsmctl.sync.key_listing import KeyListings
 
 ROUNDS = 3
@@ -28,6 +29,15 @@ def list_keys(expected_keys: int, expected_users: int) -> None:
     scope = connection.use(KeyListings).list(connection.account.only(None)).scope
     if (scope.listed_keys, len(scope.listed_by)) != (expected_keys, expected_users):
         sys.exit(f"{scope.line} {scope.failures}")
+
+
+def warm_up() -> None:
+    """Make the lab's HSMs read the files that were moved."""
+    connection = Connection(load(Flags()), ask=sys.exit)
+    cluster_id = connection.account.only(None).cluster_id
+    login = connection.user_login(cluster_id, USERS[0])
+    with connection.console.open(cluster_id) as console, console.login(login, Role.CRYPTO_USER) as session:
+        session.keys({"label": "none"})
 
 
 def deal(lab: ScratchLab, users: tuple[str, ...]) -> int:
@@ -67,11 +77,10 @@ def main(keys: int = 16_000) -> None:
         for _ in range(ROUNDS):
             for users, configuration in configurations.items():
                 keys = deal(lab, USERS[:users])
-                command = [PYTHON, __file__, "list", keys, users]
                 environment = lab.env | {"HSMCTL_CONFIG": str(configuration)}
-                run(command, environment)  # the lab's HSMs read the moved files
+                run([PYTHON, __file__, "warm"], environment)
                 before = ssh_connections(lab)
-                costs[users].append(run(command, environment))
+                costs[users].append(run([PYTHON, __file__, "list", keys, users], environment))
                 connections = ssh_connections(lab) - before
     one, eight = costs.values()
     ratio = statistics.median(many.seconds / single.seconds for single, many in zip(one, eight, strict=True))
@@ -83,5 +92,7 @@ def main(keys: int = 16_000) -> None:
 if __name__ == "__main__":
     if sys.argv[1:2] == ["list"]:
         list_keys(*map(int, sys.argv[2:]))
+    elif sys.argv[1:] == ["warm"]:
+        warm_up()
     else:
         main(*map(int, sys.argv[1:]))

@@ -32,25 +32,31 @@ class KeyListing:
 
         Unless a listing is `continued`, this also notices files that were overwritten by hand.
         """
-        self._forget_if_changed(always=not continued)
-        if not self._digest:
+        self._forget_if_changed()
+        if not self._digest or not continued:
             whole = hashlib.sha256(self._keyring.token_key)
             for token in self._folders:
                 whole.update(token.name.encode() + b"".join(sorted(self._file_digests(token))))
+            if whole.hexdigest() != self._digest:
+                self._keys = {}
             self._digest = whole.hexdigest()
         return self._digest
 
     def by_reference(self, user: str | None) -> Mapping[str, HsmKey]:
         """The keys that a crypto user can see; all keys if None."""
         self._forget_if_changed()
+        if None not in self._keys:
+            self._keys[None] = {key.reference: key for key in self._keyring.visible(None)}
         if user not in self._keys:
-            self._keys[user] = {key.reference: key for key in self._keyring.visible(user)}
+            self._keys[user] = {
+                reference: key for reference, key in self._keys[None].items() if key.is_visible_to(user)
+            }
         return self._keys[user]
 
-    def _forget_if_changed(self, *, always: bool = False) -> None:
+    def _forget_if_changed(self) -> None:
         tokens = (self._tokens / user for user in sorted(self._keyring.users))
         folders = {token: (token.stat().st_mtime_ns, read_file(token, "generation")) for token in tokens}
-        if always or folders != self._folders:
+        if folders != self._folders:
             self._folders = folders
             self._digest = ""
             self._keys = {}

@@ -81,6 +81,10 @@ class HsmKey:
         """Whether it is a public key, which every crypto user can see."""
         return self.stored.number(CKA_CLASS) == CKO_PUBLIC_KEY
 
+    def is_visible_to(self, user: str | None) -> bool:
+        """Whether a crypto user can see it; None stands for an admin, who sees all keys."""
+        return user is None or user == self.owner or user in self.sharers or self.public
+
 
 class Keyring:
     """The keys of one HSM."""
@@ -102,9 +106,7 @@ class Keyring:
 
     def visible(self, user: str | None) -> Iterator[HsmKey]:
         """The keys that a crypto user can see: its own, shared and public ones. All keys if None."""
-        for key in self._all():
-            if user is None or key.public or user in (key.owner, *key.sharers):
-                yield key
+        return (key for key in self._all() if key.is_visible_to(user))
 
     def find(self, reference: str, user: str | None) -> HsmKey:
         """The visible key with this reference."""
