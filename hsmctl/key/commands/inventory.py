@@ -29,7 +29,7 @@ from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.sync.rules.key_scope import KeyScope
 
-_CSV = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri", "owner")
+_CSV = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,23 +133,18 @@ def _scope(document: KeyInventory) -> str:
 
 
 def _csv(document: KeyInventory) -> str:
-    rows = []
+    """A cluster with several crypto users has a last column for the owner."""
+    scope = document.key_scope
+    has_owners = scope is not None and len({*scope.listed_by, *scope.unlisted_users}) > 1
+    rows = [[*_CSV, "owner"] if has_owners else [*_CSV]]
     for key in document.keys:
         fingerprint = (key.fingerprint or b"").hex()
         attributes = " ".join(key.attributes)
-        rows.append(
-            (
-                key.label,
-                key.object_class,
-                key.algorithm,
-                key.key_id.hex(),
-                attributes,
-                fingerprint,
-                key.uri,
-                key.owner or "",
-            )
-        )
-    return csv_text([_CSV, *rows])
+        row = [key.label, key.object_class, key.algorithm, key.key_id.hex(), attributes, fingerprint, key.uri]
+        if has_owners:
+            row.append(key.owner or "")
+        rows.append(row)
+    return csv_text(rows)
 
 
 def _cbom(session: Session, listing: AllKeys) -> str:
