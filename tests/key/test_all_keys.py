@@ -82,6 +82,23 @@ def test_a_rule_is_unknown_unless_counts_show_that_unlisted_users_have_no_keys(w
     assert run(world, tmp_path, f"{verb} --rule KY-01", "billing").code == ExitCode.OK
 
 
+def test_the_audit_of_synchronization_accepts_the_users_that_a_scheduled_check_does(world, tmp_path):
+    context = context_with_passwords(tmp_path, "billing")
+    words = ("posture", "check", "--rule", "AV-03")
+    assert hsmctl(world, *words, context=context).code == ExitCode.PARTIAL
+    assert hsmctl(world, *words, context=replace(context, count_only_users=("payments",))).code == ExitCode.OK
+
+
+def test_what_if_needs_every_user_only_if_a_login_was_asked_for(world, tmp_path):
+    def keys_finding(line):
+        (loss,) = run(world, tmp_path, f"cluster what-if --zone a -o json {line}", "billing").document["data"]
+        return next(finding for finding in loss["findings"] if finding["topic"] == "keys")
+
+    assert keys_finding("")["level"] == "ok"
+    assert "of payments, was compared by count" in keys_finding("")["says"]
+    assert keys_finding("--via login")["level"] == "unknown"
+
+
 def test_without_a_client_host_the_other_users_are_unknown(world, tmp_path):
     world.consoles.cluster.down["app1"] = Unreachable("app1", "timed out")
     ran = run(world, tmp_path, "key lint --rule KY-01 -o json", "billing", "payments")

@@ -22,6 +22,7 @@ from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.typed_target import TypedTarget
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
 from hsmctl.sync.rules.result import EvidenceResult
 from hsmctl.sync.rules.time_limits import COMPARISON_HELP
@@ -41,6 +42,8 @@ class SyncEvidence:
     """Keys in the file: those that differ, or are still changing."""
     names: bool
     """Whether the file contains the labels and ids of those keys."""
+    key_scope: KeyScope | None = None
+    """Whose keys a client host has listed; null if it has listed none. The file names no user."""
 
 
 @verb(
@@ -88,6 +91,7 @@ def evidence_sync(
     warnings: tuple[str, ...] = ()
     if isinstance(report, CoverageReport):
         warnings = tuple(f"the file is incomplete: {why}" for why in report.evidence.failures.values())
+        answer = replace(answer, key_scope=report.evidence.key_scope)
     return session.show(EVIDENCE, answer, warnings=warnings)
 
 
@@ -122,6 +126,8 @@ def _lines(written: SyncEvidence, _: Page) -> Iterator[str]:
         yield f"{Mark.UNREADABLE.glyph} Wrote {written.file}: the keys could not be read, {names}"
     else:
         yield f"{Mark.REPORTED.glyph} Wrote {written.file}: {counted(written.keys, 'differing key')}, {names}"
+    if written.key_scope:
+        yield f"  {written.key_scope.line}"
     yield f"  SHA-256 {written.sha256}"
 
 
