@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace
 
 import pytest
-from support.forked_runs import data, hsmctl
+from support.forked_runs import data, hsmctl, shell
 from support.lab.rehearsal import rehearsal
 
 from hsmctl.app.setup.dialog import Answers
@@ -104,6 +104,9 @@ def test_an_interrupted_setup_goes_on_and_tries_no_password_unasked(path):
     assert path.read_text().startswith(before)
     assert [client.name for client in read(path)["prod"].clients] == ["app1", "app2"]
 
+    result, _ = set_up(("Log in as", "y"), ("current password of billing", BILLING), ("Test", "y"))
+    assert result.checks[0].all_keys
+
 
 def test_a_missing_permission_costs_the_proposal_of_hosts(path):
     denial = NetworkFailure(action="ec2:DescribeNetworkInterfaces", why="denied", denied=True)
@@ -132,7 +135,8 @@ def test_a_new_cluster_does_not_get_the_passwords_and_hosts_of_the_first(lab, pa
         backup = hsmctl("backup list -o name -c prod").out.split()[0]
         hsmctl(f"cluster create --from-backup {backup} --tag Name=copy -c prod")
         hsmctl("cluster scale copy --to 2 -c prod")
-        hsmctl("client add app2 --cluster copy --allow-switch test -c prod")
+        copy_id = data("cluster show copy -c prod", "cluster_id")
+    shell(f"{lab.installation('app2').bin}/configure-cli --cluster-id {copy_id} --region us-east-1")
 
     answers = [("Which", ""), ("Which", "app2"), ("Log in as", "y"), ("ops_cu", OPS_CU), ("Test", "y"), ("billing", "")]
     result, _ = set_up(*answers)

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from hsmctl.access.key_packages import KeyPackages
@@ -77,9 +78,10 @@ class HostSetup:
         aliases = SshAliases(self._draft.context.ssh_config or overlooked_config())
         found = {cluster.cluster_id: self._candidates(cluster, aliases) for cluster in self._clusters}
         for text in self._conversation.answers.hosts:
-            self._add(text, [candidate for candidates in found.values() for candidate in candidates], None)
-        for cluster in self._clusters:
-            if not self._conversation.answers.hosts:
+            candidate = _chosen(text, chain.from_iterable(found.values()))
+            self._add(replace(candidate, destination=candidate.destination or candidate.address), [])
+        if not self._conversation.answers.hosts:
+            for cluster in self._clusters:
                 self._offer(cluster, found[cluster.cluster_id])
         for cluster in self._clusters:
             self._finish(cluster)
@@ -139,21 +141,20 @@ class HostSetup:
             about = f"Users and keys are read through a host with cloudhsm-cli. None was found for {title(cluster)}."
             question = Question(text=f"SSH name of such a host, or {LOCAL}", about=about, several=True)
         for text in filter(None, self._conversation.ask(question).split(",")):
-            self._add(text, candidates, cluster)
+            self._add(_chosen(text, candidates), [cluster])
 
-    def _add(self, text: str, candidates: Iterable[_Candidate], cluster: Cluster | None) -> None:
+    def _add(self, candidate: _Candidate, meant_for: Sequence[Cluster]) -> None:
         """Add a host that was chosen; without a login it is kept for the checks of the network."""
-        candidate = _chosen(text, candidates)
         if candidate.name in self._connection.consoles.names():
             return
         question = Question(text=f"SSH name of {candidate.name}", default=candidate.address)
         if self._conversation.insist(question, partial(self._add_with_login, candidate), candidate.destination):
-            self._assign(candidate.name, self._served[candidate.name] or [cluster or self._clusters[0]])
+            self._assign(candidate.name, self._served[candidate.name] or meant_for)
             return
         self._draft.drop()
         if candidate.source:
             self._draft.save({f"clients.{candidate.name}.source": candidate.source})
-            self._assign(candidate.name, [cluster] if cluster else [])
+            self._assign(candidate.name, meant_for)
             fix = self._again({"--host": Blank(f"{candidate.name}={HOST}")})
             self._conversation.omit(f"Without a login, only the network path of {candidate.name} is checked", fix)
 
@@ -195,14 +196,18 @@ class HostSetup:
         with connection.consoles.open(name, self._clusters[0].cluster_id) as console:
             version = console.version()
             configuration = console.configuration()
+        verdicts = {cluster.cluster_id: serving(configuration, cluster, everything) for cluster in everything}
         self._served[name] = [
-            cluster for cluster in self._clusters if serving(configuration, cluster, everything).serves
+            cluster for cluster in connection.account.clusters() if verdicts[cluster.cluster_id].serves
         ]
         if not self._served[name]:
-            cluster = self._clusters[0]
-            why = serving(configuration, cluster, everything).why
-            self._tell(Mark.BAD, f"{name} {why}", Command("client check", name, cluster=cluster.cluster_id))
-        for cluster in self._served[name]:
+            cluster_id = self._clusters[0].cluster_id
+            self._tell(
+                Mark.BAD, f"{name} {verdicts[cluster_id].why}", Command("client check", name, cluster=cluster_id)
+            )
+        for cluster in self._clusters:
+            if not verdicts[cluster.cluster_id].serves:
+                continue
             check = Command("client check", name, cluster=cluster.cluster_id)
             try:
                 with connection.console.open(cluster.cluster_id, name) as console:

@@ -10,6 +10,7 @@ from hsmctl.app.setup.dialog import YES, Question
 from hsmctl.app.setup.draft import Conversation, Draft, title
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Blank, Command
+from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import SourceKind
 from hsmctl.base.settings.clusters import is_template
@@ -56,11 +57,25 @@ class UserSetup:
                     question = Question(text=f"Where is the password of {name}?", about=about)
                     self._add(console, name, question, given[name])
                     about = ""
-        if known and self._may_try(f"Log in as {some(known)} for the check?"):
-            self._allowed += known
-        elif known:
-            self._omit_untried(known)
+            if known:
+                self._test_known(console, known)
         return self._allowed
+
+    def _test_known(self, console: CliConsole, names: Sequence[str]) -> None:
+        """Ask for another place only for a password that no longer works."""
+        if not self._may_try(f"Log in as {some(names)} for the check?"):
+            self._omit_untried(names)
+            return
+        for name in names:
+            try:
+                self._test(console, name)
+            except Interrupted:
+                raise
+            except HsmctlError as error:
+                self._conversation.fail(error)
+                self._add(console, name, Question(text=f"Where is the current password of {name}?"), "")
+            else:
+                self._allowed.append(name)
 
     def _tell_what_is_there(self, names: Sequence[str]) -> None:
         users = f"{counted(len(names), 'crypto user')}{': ' if names else ''}{some(names)}"
@@ -109,16 +124,19 @@ class UserSetup:
             self._login(name)  # reads the password, which costs no attempt
         may_try = self._may_try(f"Test it now? A wrong password counts towards locking {name}.")
         if may_try:
-            listing = self._connection.use(KeyListings).through(console, self._login(name))
-            if name in listing.errors:
-                self._connection.passwords.forget_refused()
-                raise listing.errors[name]
-            self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {counted(listing.scope.listed_keys, 'key')}")
+            self._test(console, name)
         self._draft.save(settings, section)
         if may_try:
             self._allowed.append(name)
         else:
             self._omit_untried([name])
+
+    def _test(self, console: CliConsole, name: str) -> None:
+        listing = self._connection.use(KeyListings).through(console, self._login(name))
+        if name in listing.errors:
+            self._connection.passwords.forget_refused()
+            raise listing.errors[name]
+        self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {counted(listing.scope.listed_keys, 'key')}")
 
     def _login(self, name: str) -> ListingLogins:
         listings = self._connection.use(KeyListings)
