@@ -96,7 +96,7 @@ class FirstStartScreen(Screen[None]):
             self._aws.submit()
 
     def on_setup_wanted(self, wanted: SetupWanted) -> None:
-        """Ask the other questions; an error before anything is saved leads back here."""
+        """Ask the other questions; a file that cannot be written leads back here."""
         from hsmctl.screens.views.setup_screen import SetupScreen
 
         self.app.push_screen(SetupScreen(self._command, wanted), self._setup_ended)

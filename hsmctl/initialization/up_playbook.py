@@ -327,7 +327,7 @@ def _old_passwords_warning(users: Sequence[str], cluster: Cluster) -> str:
         "the time of its backup. Store the old password in a new secret, or set a "
         "new one: "
         + joined("; ", commands)
-        + ". Name that secret in the cluster's table (see hsmctl help recovery), then run: "
+        + ". Name that secret in the cluster's section (see hsmctl help recovery), then run: "
         + Command("sync check", cluster=cluster_id)
     )
 

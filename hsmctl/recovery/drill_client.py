@@ -11,6 +11,7 @@ from contextlib import suppress
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.settings.hints import ADDRESS, set_client
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
@@ -90,7 +91,7 @@ class DrillReader(Service):
         if not peers:
             region = self.account.region
             why = f"the temporary cluster's security group must allow it, and its address in {region} is unknown"
-            raise Conflict(f"client {host}", why, "set source for this client to its IPv4 address")
+            raise Conflict(f"client {host}", why, "give its IPv4 address: " + set_client(host, source=ADDRESS))
         return peers
 
     def _prefixes(self, source: str, host: str) -> tuple[str, ...]:

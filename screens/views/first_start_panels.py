@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
@@ -30,7 +29,7 @@ from hsmctl.base.aws_profiles import AwsProfile, described_profiles
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags
-from hsmctl.base.settings.editor import check_context_name
+from hsmctl.base.settings.editor import check_context_name, context_name_for
 from hsmctl.base.settings.loader import LAB, load
 from hsmctl.base.text_format import counted, printable, some
 
@@ -163,7 +162,7 @@ class AwsPanel(Panel):
             self.post_message(SetupWanted(flags, Answers(read_only=context.read_only), prompts=prompts))
 
     def show_error(self, error: HsmctlError) -> None:
-        """Say why the setup could not begin."""
+        """Say why the context could not be saved."""
         self.workers.cancel_node(self)
         _show_lines(self._messages, _error_lines(error))
 
@@ -356,8 +355,8 @@ def _select(names: Mapping[str, str], value: str | None) -> Select[str]:
 
 
 def _context_name(profile: str) -> str:
-    name = re.sub(r"[^A-Za-z0-9]+", "-", profile).strip("-")[:64]
-    return "aws" if name in ("", "default", LAB) else name
+    name = context_name_for(profile)
+    return "aws" if name == "default" else name
 
 
 def _line(mark: Mark, text: str) -> Spans:

@@ -25,6 +25,8 @@ from textual.widgets import Input, Static
 from hsmctl.app.setup.dialog import SKIP, Question
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
+from hsmctl.base.settings.editor import editing
+from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import printable
 
 if TYPE_CHECKING:
@@ -141,13 +143,26 @@ class SetupScreen(Screen[str | HsmctlError]):
     async def _set_up(self) -> None:
         try:
             await wait_for(start(self._run_service))
+        except Interrupted:  # the app is closing
+            return
         except HsmctlError as error:
             if not self._context_name:
-                self.dismiss(error)
+                self.dismiss(self._save_without_sign_in())
                 return
             self.tell(Mark.BAD, str(error), error.hint)
         self._has_ended = True
         self._draw()
+
+    def _save_without_sign_in(self) -> str | HsmctlError:
+        """The screens of the context then show what AWS answers, and try again."""
+        flags = self._wanted.flags
+        environ = self._command.environ
+        try:
+            with editing(config_path(environ), environ) as file:
+                file.add_first_context(str(flags.context), flags, read_only=self._wanted.answers.read_only)
+        except HsmctlError as error:
+            return error
+        return str(flags.context)
 
     def _run_service(self) -> None:
         from hsmctl.app.setup.service import Setup

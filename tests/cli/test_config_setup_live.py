@@ -136,7 +136,8 @@ def test_a_new_cluster_does_not_get_the_passwords_and_hosts_of_the_first(lab, pa
         hsmctl(f"cluster create --from-backup {backup} --tag Name=copy -c prod")
         hsmctl("cluster scale copy --to 2 -c prod")
         copy_id = data("cluster show copy -c prod", "cluster_id")
-    shell(f"{lab.installation('app2').bin}/configure-cli --cluster-id {copy_id} --region us-east-1")
+    configure = lab.installation("app2").bin / "configure-cli"
+    shell(f"ssh -F {lab.settings['ssh_config']} app2 {configure} --cluster-id {copy_id} --region us-east-1")
 
     answers = [("Which", ""), ("Which", "app2"), ("Log in as", "y"), ("ops_cu", OPS_CU), ("Test", "y"), ("billing", "")]
     result, _ = set_up(*answers)

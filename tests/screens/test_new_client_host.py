@@ -12,7 +12,7 @@ from support.world import World, lab_context
 
 from hsmctl.access.passwords import Passwords
 from hsmctl.app.form_fields import FormAnswer
-from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.settings.entries import ClientEntry
 
 TYPED = {"host": ("app2",), "ssh": ("ec2-user@10.0.0.8",), "source": ("10.0.0.8",), "sudo": ("yes",)}
@@ -67,8 +67,10 @@ def test_a_host_is_not_saved_twice_if_the_table_cannot_be_written(tmp_path: Path
     path.write_text("[context.prod]\ncluster = {}\n")
     connection = World().hsmctl(replace(lab_context(), name="prod"))
     for _ in range(2):
-        with pytest.raises(Conflict, match="cannot be edited"):
-            with_new_host(connection, path, {**TYPED, "name": ("copy",), "backup": ("backup-a2b3c4d5e6f",)}, FormAnswer)
+        with pytest.raises(UsageError, match="not a cluster ID"):
+            with_new_host(
+                connection, path, {**TYPED, "name": ("cluster-X",), "backup": ("backup-a2b3c4d5e6f",)}, FormAnswer
+            )
     assert len(tomllib.loads(path.read_text())["context"]["prod"]["clients"]) == 1
     assert not connection.context.cluster
 

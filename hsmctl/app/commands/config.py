@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from hsmctl.app.commands.config_set import add_first_context, first_context_name, set_values, unset
+from hsmctl.app.commands.config_set import set_values, unset
 from hsmctl.base.errors import Conflict, ExitCode, UsageError, explained
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_private
@@ -466,7 +466,7 @@ def init(session: Session) -> int:
         with editing(where, session.environ) as file:
             if file.text:
                 raise exists
-            add_first_context(file, context.name, flags)
+            file.add_first_context(context.name, flags)
             file.add_comments(examples)
         session.out.say(f"created the read-only context {context.name}, which is the default")
         for mistake in mistakes:
@@ -481,8 +481,14 @@ def init(session: Session) -> int:
 
 def _first_context(flags: Flags, where: Path) -> Context:
     """A read-only context for the typed profile and region; raises UsageError for what the file could not hold."""
+    from hsmctl.base.settings.editor import context_name_for
+
     settings = {"profile": flags.profile, "region": flags.region, "read_only": True}
-    return context_from(first_context_name(flags), {key: value for key, value in settings.items() if value}, where)
+    return context_from(
+        flags.context or context_name_for(flags.profile),
+        {key: value for key, value in settings.items() if value},
+        where,
+    )
 
 
 @verb("use-context", "hsmctl config use-context prod")

@@ -12,7 +12,7 @@ import click
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings import Flags, Ui
+from hsmctl.base.settings import Ui
 from hsmctl.base.settings.keys import UI, parse_key
 from hsmctl.base.settings.loader import LAB, chosen, config_path, folders, load_lab_context
 from hsmctl.cli.parameters import Rare
@@ -80,27 +80,12 @@ def unset(session: Session, keys: tuple[str, ...]) -> int:
     return session.show_local(UNSET, changed, warnings=tuple(file.warnings))
 
 
-def first_context_name(flags: Flags) -> str:
-    """The typed name, else one after the profile."""
-    from hsmctl.base.settings.editor import context_name_for
-
-    return flags.context or context_name_for(flags.profile)
-
-
-def add_first_context(file: ConfigFile, name: str, flags: Flags) -> None:
-    """Add a default context for the typed profile and region. It is read-only, as hsmctl is without a context."""
-    file.add_context(name)
-    file.set_default(name)
-    settings = {"profile": flags.profile, "region": flags.region, "read_only": "true"}
-    file.set(name, {key: value for key, value in settings.items() if value})
-
-
 @contextmanager
 def _editing(
     session: Session, keys: Iterable[str], *, may_create: bool = False, create: bool = False
 ) -> Iterator[tuple[ConfigFile, str]]:
     """The file and the name of the chosen context, which is not loaded, so that a wrong setting can be corrected."""
-    from hsmctl.base.settings.editor import editing
+    from hsmctl.base.settings.editor import context_name_for, editing
 
     needs_context = any(parse_key(key).parts[0] != UI for key in keys)
     context = (chosen(session.flags, session.environ) or "") if needs_context else ""
@@ -111,8 +96,8 @@ def _editing(
         if needs_context:
             context = context or file.default_context
             if may_create and not file.context_names:
-                context = context or first_context_name(session.flags)
-                add_first_context(file, context, session.flags)
+                context = context or context_name_for(session.flags.profile)
+                file.add_first_context(context, session.flags)
                 file.warnings.append(f"created the read-only context {context}, which is the default")
             elif not context:
                 raise UsageError(

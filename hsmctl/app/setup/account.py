@@ -153,7 +153,8 @@ class AccountSetup:
             if lab.endpoint_url == endpoint:
                 return replace(context, emulator=True, endpoint_url=endpoint, ssh_config=lab.ssh_config)
         question = Question(text=f"The endpoint {endpoint} is on this machine. Is it a lab?", is_yes_or_no=True)
-        if self._conversation.answers.emulator or self._conversation.ask(question):
+        is_its_own = context.endpoint_url or profile.endpoint_url  # a variable may be left over from something else
+        if self._conversation.answers.emulator or (is_its_own and self._conversation.ask(question)):
             return replace(context, emulator=True, endpoint_url=endpoint)
         fix = "if it is a lab, add --emulator; else unset AWS_ENDPOINT_URL and the profile's endpoint_url"
         raise UsageError(f"the AWS endpoint {endpoint}", "it is localhost", fix)

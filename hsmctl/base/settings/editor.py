@@ -24,7 +24,7 @@ from typing import Any
 from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import Conflict, Denied, UsageError, explained
 from hsmctl.base.private_files import atomic_writer, private_folder
-from hsmctl.base.settings import Context
+from hsmctl.base.settings import Context, Flags
 from hsmctl.base.settings.check import problems
 from hsmctl.base.settings.keys import NAMED_BY, UI, Key, Kind, dotted, parse_key
 from hsmctl.base.settings.loader import LAB, contexts_in
@@ -85,6 +85,13 @@ class ConfigFile:
         if not self.text.strip():
             self._text = TomlText(_HEAD)
         self._add_table(("context", name), self._value(("context", like)) or {})
+
+    def add_first_context(self, name: str, flags: Flags, *, read_only: bool = True) -> None:
+        """Add a default context for the typed profile and region; read-only, as hsmctl is without a context."""
+        self.add_context(name)
+        self.set_default(name)
+        settings = {"profile": flags.profile, "region": flags.region, "read_only": str(read_only)}
+        self.set(name, {key: value for key, value in settings.items() if value})
 
     def add_comments(self, lines: str) -> None:
         """Append lines that are comments."""

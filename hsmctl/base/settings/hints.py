@@ -14,6 +14,7 @@ USER = Blank("USER")
 HOST = Blank("HOST")
 FILE = Blank("FILE")
 NUMBER = Blank("NUMBER")
+ADDRESS = Blank("ADDRESS")
 INSTANCE = Blank("INSTANCE")
 CLUSTER_ID = Blank("CLUSTER_ID")
 PASSWORD_SOURCE = Blank("secretsmanager:NAME")
@@ -36,7 +37,7 @@ _EXAMPLES: Mapping[Kind, str] = {
     Kind.SOURCE: PASSWORD_SOURCE,
 }
 BLANKS = frozenset(
-    {NAME, USER, HOST, INSTANCE, CLUSTER_ID, *(word for word in _EXAMPLES.values() if isinstance(word, Blank))}
+    {NAME, USER, HOST, ADDRESS, INSTANCE, CLUSTER_ID, *(word for word in _EXAMPLES.values() if isinstance(word, Blank))}
 )
 """The words that the operator is to replace; `config set` refuses them, so a pasted hint does no harm."""
 
