@@ -17,6 +17,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -30,6 +31,7 @@ from hsmctl.host.rules.user import FULL, Role, check_name
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.holds import ClusterHolds
 from hsmctl.sync.rules.evidence.cluster_evidence import REPAIRABLE, EvidenceLevel, NextStep
+from hsmctl.token.login import Login
 
 if TYPE_CHECKING:  # it loads paramiko
     from hsmctl.host.io.cli_session import CliSession
@@ -59,6 +61,8 @@ class _ClusterInputs(Inputs):
     cluster_id: str
     host: str
     """The client host; empty for the first that answers."""
+    crypto_user: str | None = None
+    """The owner of the key, if it is not the context's user."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -96,7 +100,9 @@ class KeyRepair(Service):
         preconditions = self.use(ChangePreconditions)
         return Playbook(runners, preconditions.readers, preconditions.looking)
 
-    def plan_attribute(self, cluster: Cluster, access: AdminAccess, key: str, name: str, value: str) -> Plan:
+    def plan_attribute(
+        self, cluster: Cluster, access: AdminAccess, key: str, name: str, value: str, *, owner: str | None = None
+    ) -> Plan:
         """Plan to set an attribute to the right value on every HSM.
 
         Raises:
@@ -106,7 +112,7 @@ class KeyRepair(Service):
         if value not in REPAIRABLE.get(name, ()):
             choices = "; ".join(f"{attribute}={'|'.join(values)}" for attribute, values in REPAIRABLE.items())
             raise UsageError(f"{name}={value}", "this attribute cannot be repaired", f"possible values: {choices}")
-        reported = self._repairable_key(cluster, access, key)
+        reported = self._repairable_key(cluster, access, key, owner)
         if name not in reported.differing:
             current_value = reported.attributes.get(name, "no value")
             raise Conflict(
@@ -116,19 +122,26 @@ class KeyRepair(Service):
             )
         says = f"set {name} of {_named(reported)} to {value} on every HSM"
         inputs = _AttributeInputs(
-            cluster_id=access.cluster_id, host=access.host, reference=reported.reference, name=name, value=value
+            cluster_id=access.cluster_id,
+            host=access.host,
+            crypto_user=owner,
+            reference=reported.reference,
+            name=name,
+            value=value,
         )
         step = Step(action=RepairAction.SET_ATTRIBUTE, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
-        return self._plan(cluster, access, reported, step)
+        return self._plan(cluster, access, reported, step, owner)
 
-    def plan_sharing(self, cluster: Cluster, access: AdminAccess, key: str, user: str, *, shared: bool) -> Plan:
+    def plan_sharing(
+        self, cluster: Cluster, access: AdminAccess, key: str, user: str, *, shared: bool, owner: str | None = None
+    ) -> Plan:
         """Plan to share a key with a user on every HSM, or on none.
 
         Raises:
             Conflict: As in `plan_attribute`.
         """
         user = check_name(user)
-        reported = self._repairable_key(cluster, access, key)
+        reported = self._repairable_key(cluster, access, key, owner)
         if reported.shared.get(user, FULL) == FULL:
             sharing = "with them" if user in reported.shared else "not with them"
             raise Conflict(
@@ -141,28 +154,30 @@ class KeyRepair(Service):
         inputs = _SharingInputs(
             cluster_id=access.cluster_id,
             host=access.host,
+            crypto_user=owner,
             reference=reported.reference,
             user=user,
             shared="yes" if shared else "",
         )
         step = Step(action=RepairAction.SHARE_KEY, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
-        return self._plan(cluster, access, reported, step)
+        return self._plan(cluster, access, reported, step, owner)
 
-    def _repairable_key(self, cluster: Cluster, access: AdminAccess, key: str) -> ReportedKey:
+    def _repairable_key(self, cluster: Cluster, access: AdminAccess, key: str, owner: str | None) -> ReportedKey:
         """The one key with this label or key reference, if it can be repaired.
 
         Raises:
             Conflict: There is none, or several, or it is not on every HSM, or changing it needs approvals.
         """
         filter_name = "key-reference" if key.startswith("0x") else "label"
-        with self._session(access.cluster_id, access.host) as session:
+        inputs = _ClusterInputs(cluster_id=access.cluster_id, host=access.host, crypto_user=owner)
+        with self._session(inputs) as session:
             keys, _ = session.keys({filter_name: key})
         if len(keys) != 1:
             references = ", ".join(match.reference for match in keys) or "none"
             raise Conflict(
                 f"key {key}",
-                f"user {self._user(access.cluster_id)} sees {references}",
-                "name the key by its reference, 0x…",
+                f"user {self._login(inputs).user} sees {references}",
+                "name the key by its reference, 0x…, and its owner with --crypto-user",
             )
         (reported,) = keys
         if reported.coverage != FULL:
@@ -196,15 +211,15 @@ class KeyRepair(Service):
 
     def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _AttributeInputs.of(step.inputs)
-        yield f"logging in as {self._user(inputs.cluster_id)}"
-        with self._session(inputs.cluster_id, inputs.host) as session:
+        yield f"logging in as {self._login(inputs).user}"
+        with self._session(inputs) as session:
             session.set_attribute(inputs.reference, inputs.name, inputs.value)
         return {}
 
     def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _SharingInputs.of(step.inputs)
-        yield f"logging in as {self._user(inputs.cluster_id)}"
-        with self._session(inputs.cluster_id, inputs.host) as session:
+        yield f"logging in as {self._login(inputs).user}"
+        with self._session(inputs) as session:
             if inputs.shared:
                 session.share_key(inputs.reference, inputs.user)
             else:
@@ -215,7 +230,7 @@ class KeyRepair(Service):
         """Check that all HSMs have the same values for the key."""
         inputs = _KeyInputs.of(step.inputs)
         yield "comparing the HSMs"
-        with self._session(inputs.cluster_id, inputs.host) as session:
+        with self._session(inputs) as session:
             keys, _total = session.keys({"key-reference": inputs.reference})
         for key in keys:
             wrong = [*key.differing, *(user for user, coverage in key.shared.items() if coverage != FULL)]
@@ -230,43 +245,47 @@ class KeyRepair(Service):
             "release": Command("sync hold release", cluster=inputs.cluster_id, options={"--reason": Blank("TEXT")}),
         }
 
-    def _secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        cluster_id = operation.found["cluster_id"]
+    def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
+        inputs = _ClusterInputs.of(step.inputs)
 
         def log_in() -> None:
-            with self._session(cluster_id, step.inputs.get("host", "")):
+            with self._session(inputs):
                 pass
 
-        yield StepSecret(read=partial(self.connection.checking_login, cluster_id), test=log_in)
+        yield StepSecret(read=partial(self._login, inputs), test=log_in)
 
     @contextmanager
-    def _session(self, cluster_id: str, host: str) -> Iterator[CliSession]:
-        """A session of the context's crypto user on a client host."""
-        login = self.connection.checking_login(cluster_id)
-        if login is None:
-            raise Denied("cannot log in to the cluster", "the context has no crypto user", "set its user and password")
+    def _session(self, inputs: _ClusterInputs) -> Iterator[CliSession]:
+        """A session of the key's owner on a client host."""
+        login = self._login(inputs)
         with (
-            self.connection.console.open(cluster_id, host or None) as console,
+            self.connection.console.open(inputs.cluster_id, inputs.host or None) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
             yield session
 
-    def _user(self, cluster_id: str) -> str:
-        login = self.connection.checking_login(cluster_id)
-        return login.user if login else "nobody"
+    def _login(self, inputs: _ClusterInputs) -> Login:
+        if inputs.crypto_user:
+            return self.connection.user_login(inputs.cluster_id, inputs.crypto_user)
+        login = self.connection.checking_login(inputs.cluster_id)
+        if login is None:
+            raise Denied("cannot log in to the cluster", "the context has no crypto user", ADD_CRYPTO_USER)
+        return login
 
-    def _plan(self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step) -> Plan:
+    def _plan(self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step, owner: str | None) -> Plan:
         hold = Step(
             action=RepairAction.HOLD,
             says=f"put {cluster.cluster_id} on hold to block deletions",
             effect=Effect.CHANGE,
-            inputs=_ClusterInputs(cluster_id=access.cluster_id, host=access.host).stored(),
+            inputs=_ClusterInputs(cluster_id=access.cluster_id, host=access.host, crypto_user=owner).stored(),
         )
         check = Step(
             action=RepairAction.CHECK_KEY,
             says="check that all HSMs have the same values",
             effect=Effect.WAIT,
-            inputs=_KeyInputs(cluster_id=access.cluster_id, host=access.host, reference=key.reference).stored(),
+            inputs=_KeyInputs(
+                cluster_id=access.cluster_id, host=access.host, crypto_user=owner, reference=key.reference
+            ).stored(),
         )
         steps = [repair, check]
         if not self._on_hold(cluster.cluster_id):

@@ -90,9 +90,10 @@ def _document(
 
 
 def _comparison(report: Report) -> Mapping[str, object]:
+    """A comparison of replicas. Its sentence names crypto users, so it is not included."""
     return {
         "verdict": report.verdict,
-        "says": report.words,
+        "says": f"{report.verdict}: {counted(len(report.differences), 'differing key')}",
         "reads": report.reads,
         "scope": {"visible": report.scope.visible, "total": report.scope.total, "full": report.scope.full},
         "replicas": [_replica(reading) for reading in report.readings],

@@ -16,6 +16,8 @@ from hsmctl.base.errors import PinRefused
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.user import Role
 from hsmctl.integration.service_keys import find_replicas
+from hsmctl.state.recall import recall
+from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.token.rules.replica import Replica
 
 CLONE = "cluster-b2b3c4d5e6f"
@@ -172,6 +174,20 @@ def test_the_history_has_the_verdict_of_a_reading_that_misses_a_reported_key(wor
     assert world.history.checks(CLUSTER, NOW)[-1].verdict == "incomplete"
 
 
+def test_the_advised_repair_of_another_users_key_works(world):
+    context = world.context("payments")
+    world.spoil("card-data", differing=("wrap",), attributes={"wrap": "inconsistent"}, manage_quorum=0)
+    (finding,) = world.run("sync check -o json", context).document["data"]["findings"]
+    assert world.run(finding["repair"].removeprefix("hsmctl "), context).code == 0
+    assert world.run("sync check", context).code == 0
+
+
+def test_the_file_for_aws_support_names_no_user(world):
+    file = world.folder / "case.json"
+    assert world.run(f"sync evidence --via lab-node --out {file}", world.lab_context()).code == 0
+    assert "payments" not in file.read_text()
+
+
 def test_an_integration_needs_no_token_entry(world):
     connection = world.hsmctl(world.context())
     for cluster, token in (("", ""), (CLUSTER, ""), ("", CLUSTER), (CLUSTER, "a colleague's entry")):
@@ -253,6 +269,7 @@ def test_no_baseline_is_saved_without_the_keys_of_a_refused_user(world):
     world.tokens.refused.add((CLUSTER, "payments"))
     assert world.run(f"sync check --save-baseline {world.folder}/keys.json", world.context("payments")).code == 3
     assert not (world.folder / "keys.json").exists()
+    assert unclosed(recall(world.history, CLUSTER, NOW).observations) == []
 
 
 def test_an_old_baseline_is_compared_for_the_user_that_it_covers(world):

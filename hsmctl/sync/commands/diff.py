@@ -371,7 +371,7 @@ def _mark(diff: SyncDiff) -> Mark:
         return Mark.BAD
     if diff.exit:
         return Mark.UNREADABLE
-    if diff.not_compared or any(side.key_scope and side.key_scope.open_users for side in (diff.first, diff.second)):
+    if diff.not_compared or any(side.key_scope and not side.key_scope.complete for side in (diff.first, diff.second)):
         return Mark.UNPROVEN
     if 0 < diff.same == diff.proved:
         return Mark.PROVED

@@ -11,7 +11,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, crypto_user_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.sync.repair import KeyNotEverywhere, KeyRepair
@@ -36,6 +36,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import NextStep
     metavar="NAME",
     help="Client host to use. Default: one that serves the cluster.",
 )
+@crypto_user_option
 @changes
 def repair_key(
     session: Session,
@@ -45,13 +46,14 @@ def repair_key(
     unshare: str | None,
     cluster: str | None,
     client: str | None,
+    crypto_user: str | None,
     options: ChangeOptions,
 ) -> int:
     """Repair a key whose attributes or sharing differ between HSMs.
 
-    It runs cloudhsm-cli as the context's crypto user, who must own the key. The cluster is put on hold first. It does
-    not repair a key that is missing on an HSM or has another key value there. For a missing key it prints the other
-    ways: wait until AWS copies it, open an AWS Support case, or replace the HSM that lacks it.
+    It runs cloudhsm-cli as the key's owner: the context's crypto user, or --crypto-user. The cluster is put on hold
+    first. It does not repair a key that is missing on an HSM or has another key value there. For a missing key it
+    prints the other ways: wait until AWS copies it, open an AWS Support case, or replace the HSM that lacks it.
     """
     if [setting, share, unshare].count(None) != 2:
         raise UsageError(
@@ -68,10 +70,12 @@ def repair_key(
     def plan() -> Plan:
         admin = AdminOptions(cluster=cluster, client=client, admin="", admin_key="", bundle="")
         described_cluster, access = admin.resolve(session)
+        owner = crypto_user or None
         repair = session.connection.use(KeyRepair)
         if setting is not None:
-            return repair.plan_attribute(described_cluster, access, key, name, value)
-        return repair.plan_sharing(described_cluster, access, key, share or unshare or "", shared=share is not None)
+            return repair.plan_attribute(described_cluster, access, key, name, value, owner=owner)
+        user = share or unshare or ""
+        return repair.plan_sharing(described_cluster, access, key, user, shared=share is not None, owner=owner)
 
     try:
         return run_change(session, options, plan)

@@ -234,8 +234,11 @@ def _repairable(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidenc
     )
     repairs = []
     says = "On every HSM, if that is the intended value; it sets a hold first."
+    as_owner = {}
+    if key.owner and (key.owner != evidence.as_user or evidence.failed_logins):
+        as_owner = {"--crypto-user": key.owner}
     for title, option in _repair_choices(key, users):
-        command = Command("sync repair", key.reference, cluster=evidence.cluster_id, options=option)
+        command = Command("sync repair", key.reference, cluster=evidence.cluster_id, options=option | as_owner)
         repairs.append(NextStep(StepAction.REPAIR, title, says, command))
     if not repairs:
         return finding

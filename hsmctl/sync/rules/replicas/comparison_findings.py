@@ -93,7 +93,8 @@ def observe_tokens(report: Report, now: datetime) -> Observation:
             row.identity.object_class for row in report.rows if row.identity.object_class not in NO_KEYS
         ),
     )
-    if observation.passed:
+    is_only_unread = report.unread_keys and not (report.differences or report.unreadable)
+    if observation.passed or is_only_unread:  # no later check of the cluster would close such a problem
         return observation
     return replace(observation, findings=(_verdict_finding(subject, report),))
 
