@@ -17,7 +17,7 @@ from hsmctl.status.rules.unfinished import named_by
 
 def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
     """Return all problems, worst first."""
-    problems = [problem for cluster in fleet.clusters or () for problem in problems_of(cluster, fleet)]
+    problems = [problem for cluster in fleet.clusters or () for problem in causes_of(cluster, fleet)]
     if error := fleet.unread_because:
         problems.append(of_unread_region(error))
     problems += fleet.unread
@@ -37,6 +37,11 @@ def problems_of(cluster: Cluster, fleet: FleetState) -> tuple[Problem, ...]:
     return fleet.problems.get(cluster.cluster_id, ())
 
 
+def causes_of(cluster: Cluster, fleet: FleetState) -> list[Problem]:
+    """Return those that are listed and counted; the others are parts of them."""
+    return [problem for problem in problems_of(cluster, fleet) if problem.part_of is None]
+
+
 def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Problem]:
     """Return the cluster's problems that concern this HSM, worst first."""
     return [problem for problem in problems_of(cluster, fleet) if name in problem.hsms]
@@ -49,7 +54,7 @@ def waiting_mark(fleet: FleetState) -> Mark:
 
 def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
     """Return the symbol of a cluster: its worst problem, or how well its state is known. None is good too soon."""
-    if problems := problems_of(cluster, fleet):
+    if problems := causes_of(cluster, fleet):
         return problems[0].mark
     check = fleet.check(cluster).current
     # What a check of the evidence found is among the problems, unless it was repaired since.

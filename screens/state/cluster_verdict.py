@@ -6,7 +6,14 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from hsmctl.screens.state.cluster_problems import check_mark, cluster_mark, hsm_marks, problems_of, waiting_mark
+from hsmctl.screens.state.cluster_problems import (
+    causes_of,
+    check_mark,
+    cluster_mark,
+    hsm_marks,
+    problems_of,
+    waiting_mark,
+)
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import KnownCluster, LastKnown
 from hsmctl.screens.state.mark_rank import rank
@@ -47,7 +54,7 @@ STOPPED = Verdict(Mark.UNREADABLE, "stopped", "The lab is not running")
 
 def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
     """Return the verdict; it is healthy only when every source has answered and the keys were checked."""
-    problems = problems_of(cluster, fleet)
+    problems = causes_of(cluster, fleet)
     mark = cluster_mark(cluster, fleet)
     if fleet.error is LAB_STOPPED:
         return STOPPED
@@ -81,6 +88,8 @@ def problem_word(worst: Problem) -> str:
     """Return the verdict that a problem causes."""
     if worst.severity is StatusSeverity.CRITICAL:
         return _FAILURES.get(screen_of(worst), "critical")
+    if worst.severity is StatusSeverity.PENDING and worst.repair and worst.repair.title:
+        return "repairing"
     return _WORDS.get(worst.severity, "warning")
 
 
@@ -106,6 +115,8 @@ def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
 
 def _named(problem: Problem) -> str:
     """Say in a few words what is wrong; `brief` alone is written for a column that names the subject."""
+    if problem.repair and problem.repair.awaits_last_check:
+        return problem.brief
     if problem.cause in _NAMES:
         return _NAMES[problem.cause]
     screen = screen_of(problem)
@@ -169,7 +180,7 @@ def last_known(fleet: FleetState) -> LastKnown:
 
 def _known_cluster(cluster: Cluster, fleet: FleetState) -> KnownCluster:
     verdict = cluster_verdict(cluster, fleet)
-    lines = [(problem.mark, problem.says) for problem in problems_of(cluster, fleet)[:5]]
+    lines = [(problem.mark, problem.says) for problem in causes_of(cluster, fleet)[:5]]
     marks = hsm_marks(cluster, fleet)
     for zone, hsms in cluster.hsms_by_zone().items():
         if hsms:

@@ -84,7 +84,7 @@ NOUNS = (*TABS[:-1], *OTHER_SCREENS)
 OPEN = UiCommand(name="open", help="open the selected item", key="enter")
 BACK = UiCommand(name="back", help="remove the filter, or go up the path", key="escape")
 LAST = UiCommand(name="last", label="previous screen", help="return to the last screen", key="minus", of_app=True)
-ACTIONS = UiCommand(name="actions", help="list all that can be done with the selected item", key="a,full_stop")
+ACTIONS = UiCommand(name="actions", help="list all that can be done with the selected item", key="full_stop,a")
 DETAIL_DOWN = UiCommand(
     name="detail_down", label="scroll details down", help="scroll the details down", key="right_square_bracket"
 )
@@ -101,6 +101,7 @@ REFRESH = UiCommand(name="refresh", help="refresh now", key="r")
 DESCRIBE = UiCommand(name="describe", label="details", help="show all details of the selected item", key="d")
 FIX = UiCommand(name="fix", help="open the fix of the selected problem; in Network, copy it", key="f")
 COPY = UiCommand(name="copy", help="copy the id of the selected item", key="y")
+COPY_FIX = UiCommand(name="copy_fix", label="copy command", help="copy the shell command of the next step", key="Y")
 ALL_KEYS = UiCommand(name="all", label="all keys", help="show all keys, or only those that differ", key="a")
 CHECK = UiCommand(
     name="check",
@@ -173,6 +174,7 @@ BASIC = (
     REFRESH,
     DESCRIBE,
     COPY,
+    COPY_FIX,
     DETAIL_DOWN,
     DETAIL_UP,
     SHELL,

@@ -317,8 +317,13 @@ class ContextSession:
         """
         if options is None and self.fleet.check(cluster).running:
             return
-        async with self._checking[cluster.cluster_id]:
-            await self._check(cluster, options)
+        step_ids = {cluster.cluster_id} if options and options.once else set()
+        self._set_fleet(self.fleet._replace(step_checks=self.fleet.step_checks | step_ids))
+        try:
+            async with self._checking[cluster.cluster_id]:
+                await self._check(cluster, options)
+        finally:
+            self._set_fleet(self.fleet._replace(step_checks=self.fleet.step_checks - step_ids))
         if self.conveniences.free_reads and self._outdated(cluster.cluster_id):
             await self.check(self.fleet.cluster(cluster.cluster_id) or cluster)
 
@@ -334,6 +339,9 @@ class ContextSession:
         self._read_in[cluster.cluster_id] = self.epoch
         self._set_check(cluster, check)
         try:
+            if self.fleet.is_changing(cluster):  # compared with the HSMs from before, a host would seem outdated
+                await self._read_clusters()
+                cluster = self.fleet.cluster(cluster.cluster_id) or cluster
             async for latest in run_check(self.connection, cluster, check, options or check.options or CheckOptions()):
                 check = latest
                 if check.coverage or check.through_host:

@@ -36,6 +36,8 @@ class FleetState(NamedTuple):
     """How long AWS took to answer, if it was slow twice in a row."""
     checks: Mapping[str, SyncCheck] = _NONE
     """By cluster id."""
+    step_checks: frozenset[str] = frozenset()
+    """The ids of the clusters whose check, as a step of a repair, is running or waits for another check."""
     token_check: SyncCheck | None = None
     """The comparison of the context's tokens with each other, once one has begun."""
     holds: Mapping[str, Hold] = _NONE
@@ -102,6 +104,11 @@ class FleetState(NamedTuple):
         facts = self.facts(cluster)
         stored = facts.last_check if facts else None
         return bool(stored and stored.passed and stored.key_count and self.opened_at and stored.at > self.opened_at)
+
+    def is_changing(self, cluster: Cluster) -> bool:
+        """Return whether an operation that was started here is running on a cluster, or ended after it was read."""
+        ends = [run.ended for run in self.runs if run.plan.cluster_id == cluster.cluster_id]
+        return any(end is None or (self.read_at is not None and end > self.read_at) for end in ends)
 
     def facts(self, cluster: Cluster | None) -> Facts | None:
         """Return what the problems of a cluster were derived from, once its status was read."""

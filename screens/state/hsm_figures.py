@@ -10,7 +10,6 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.mark_rank import rank
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.aws.metrics import Sample
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
@@ -28,14 +27,8 @@ class HsmFigures(NamedTuple):
     """Its problem in a few words, or else its state at AWS."""
     keys: int | None
     users: int | None
-    samples: Sequence[Sample]
-    """Of its sessions."""
+    sessions: int | None
     behind: bool
-
-    @property
-    def sessions(self) -> list[float]:
-        """The number of its sessions in each of the last minutes."""
-        return [sample.value for sample in self.samples]
 
     @property
     def is_troubled(self) -> bool:
@@ -80,8 +73,8 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
         users = None
         if name in free_user_slots:
             users = limits(cluster.hsm_type).users - free_user_slots[name]
-        series = sessions.get(name, ())
-        return HsmFigures(name, mark, state, keys.get(name), users, series, behind > 0)
+        session_count = int(sessions[name][-1].value) if sessions.get(name) else None
+        return HsmFigures(name, mark, state, keys.get(name), users, session_count, behind > 0)
 
     zones = sorted({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)})
     hsms = sorted(map(figures, cluster.hsms), key=lambda hsm: (not hsm.is_troubled, hsm.hsm_id))

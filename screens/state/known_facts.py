@@ -14,9 +14,10 @@ from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.change.storage import Hold, HoldsUnread
+from hsmctl.status.rules.causes import during_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
-from hsmctl.status.rules.problem import Cause, Problem
+from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
 NewerFacts = Mapping[str, Any]
@@ -76,7 +77,7 @@ class KnownFacts:
         return fleet._replace(
             checks=checks,
             opened_at=fleet.opened_at or now,
-            problems={cluster_id: _listed(status.problems) for cluster_id, status in statuses.items()},
+            problems={cluster_id: _shown(status, fleet, now) for cluster_id, status in statuses.items()},
             statuses={cluster_id: status for cluster_id, status in statuses.items() if cluster_id in self._read},
         )
 
@@ -101,12 +102,14 @@ def _serves(cluster: Cluster) -> bool:
     return cluster.state.in_service and bool(cluster.active_hsms)
 
 
-def _listed(problems: Iterable[Problem]) -> tuple[Problem, ...]:
-    """Return the problems; a new HSM is one, however many of its metrics are missing."""
-    listed: dict[object, Problem] = {}
-    for problem in problems:
-        listed.setdefault(problem.says if problem.cause is Cause.NO_METRIC else problem.identity, problem)
-    return tuple(listed.values())
+def _shown(status: ClusterStatus, fleet: FleetState, now: datetime) -> tuple[Problem, ...]:
+    """Return the problems, with the steps that were started here as running until their effect has been read."""
+    running_verbs = []
+    if status.cluster.cluster_id in fleet.step_checks:
+        running_verbs.append("sync check")
+    if fleet.is_changing(status.cluster):
+        running_verbs += ["hsm ", "client "]
+    return during_repairs(status.problems, running_verbs, now)
 
 
 def _hold(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:

@@ -96,7 +96,9 @@ class AttentionScreen(OverallScreen):
             return [((" The problem that was selected is gone. ↑ or ↓ selects another.", TextRole.MUTED),)]
         if problem is None:
             return []
-        lines = [*problem_lines((problem,), room.width), (), problem_keys(problem, 0)]
+        lines = problem_lines((problem,), room.width)
+        if not (problem.repair and problem.repair.progress):
+            lines += [(), problem_keys(problem, 0)]
         if problem.cluster and problem.hsms:
             lines += [(), *tile_lines(hsm_tiles(problem.cluster, self.fleet), room - (0, len(lines) + 1))]
         return lines

@@ -225,11 +225,6 @@ class ClusterScreen(ClusterBaseScreen):
                 return listing.total or len(listing.keys)
             return figures.keys
 
-        def sessions(figures: HsmFigures) -> float | None:
-            if figures.sessions:
-                return figures.sessions[-1]
-            return None
-
         def why(hsm: Hsm) -> str:
             if own_problem := hsm_problem(self.cluster, hsm.hsm_id, self.fleet):
                 return own_problem
@@ -249,6 +244,6 @@ class ClusterScreen(ClusterBaseScreen):
             ),
             count("KEYS", keys),
             count("USERS", lambda figures: figures.users, 100),
-            count("SESSIONS", sessions),
+            count("SESSIONS", lambda figures: figures.sessions),
             TableColumn(heading=("PROBLEM",), text=why, draw=drawn_why, width=8, fills=True),
         )

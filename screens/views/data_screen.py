@@ -313,6 +313,13 @@ class DataScreen(Screen[None]):
         if self.selected_id:
             copy_text(self.app, self.runnable(self.selected_id))
 
+    def action_copy_fix(self) -> None:
+        """Copy the shell command of what `f` opens."""
+        if self.selected_fix.command:
+            copy_text(self.app, self.runnable(self.selected_fix.command))
+        else:
+            self.warn("there is no command to copy here")
+
     def action_detail_down(self) -> None:
         """Scroll the details down."""
         self.detail.scroll_lines(max(1, self.detail.size.height - 2))

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import error_text, step_title, ui_line
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
 from hsmctl.screens.widgets.clipboard import copy_text
@@ -38,6 +38,13 @@ _TITLES: Mapping[str, str] = {
     "lab up": "Start the lab",
 }
 """What the UI's own ways do."""
+_SHORT_NAMES = {
+    "hsm remove": "remove",
+    "hsm replace": "replace",
+    "hsm add": "add",
+    "hsm list": "cluster",
+    "timeline": "timeline",
+}
 _AFTER_OPERATIONS = ("hsm ", "client ", "add", "remove", "replace")
 """The beginnings of steps that still seem due while an operation is doing them."""
 _LAB_START_SECONDS = 180.0
@@ -57,8 +64,7 @@ class FixAction(NamedTuple):
 
 def fix_action(fix: Fix) -> FixAction | None:
     """Return what `f` does with a fix; None if it has no command."""
-    fix = replace(fix, title=step_title(fix.title))
-    if line := ui_line(fix):
+    if line := _short_line(fix.command):
         return FixAction(fix.title or capital(line), line)
     text = fix.command or fix.says
     suggested = parts_of(text)[0]
@@ -79,6 +85,17 @@ def fix_action(fix: Fix) -> FixAction | None:
         return FixAction(fix.title or title, shlex.join((command.name, *options)))
     argument = suggested.arguments[0] if command is commands.RESUME else _known_value(suggested, "--reason")
     return FixAction(title, f"{command.name} {argument}".strip(), client=_known_value(suggested, "--client"))
+
+
+def _short_line(command: str) -> str:
+    """Return the UI's own short command for a shell command; nothing if that would drop options."""
+    if not isinstance(command, Command) or command.options:
+        return ""
+    if command.verb.startswith("cluster init "):
+        return commands.INITIALIZATION.name
+    if command.verb in _SHORT_NAMES and len(command.arguments) <= 1:
+        return " ".join((_SHORT_NAMES[command.verb], *command.arguments))
+    return ""
 
 
 def fix_title(fix: Fix) -> str:
@@ -154,7 +171,7 @@ def _check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:
     from hsmctl.screens.state.check_arguments import check_options
     from hsmctl.screens.state.sync_check import CheckOptions
 
-    if screen.fleet.check(cluster).running:
+    if cluster.cluster_id in screen.session.fleet.step_checks:
         screen.notify("A check is still running")
         return
     options = CheckOptions()
@@ -166,7 +183,6 @@ def _check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:
         return
     screen.session.connection.passwords.forget_refused()
     screen.hsmctl_app.check(cluster, replace(options, once=True))
-    screen.notify("Checking the keys", timeout=2)
 
 
 async def _start_lab(screen: DataScreen) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import cast
 
-from hsmctl.screens.state.cluster_problems import cluster_mark, problems_of
+from hsmctl.screens.state.cluster_problems import causes_of, cluster_mark, problems_of
 from hsmctl.screens.state.cluster_verdict import Verdict, checked_earlier, problem_word
 from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
@@ -32,7 +32,7 @@ def worst_first(clusters: Iterable[Cluster], fleet: FleetState) -> list[Cluster]
         clusters,
         key=lambda cluster: (
             rank(cluster_mark(cluster, fleet)),
-            -len(problems_of(cluster, fleet)),
+            -len(causes_of(cluster, fleet)),
             cluster_name(cluster),
         ),
     )

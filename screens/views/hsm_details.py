@@ -7,17 +7,17 @@ from collections.abc import Iterator, Sequence
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import problems_of_hsm
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hints import next_step_text
 from hsmctl.screens.state.hsm_figures import HsmFigures
 from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import Reachability
-from hsmctl.screens.views.fix import fix_action
+from hsmctl.screens.views.fix import fix_title
 from hsmctl.screens.widgets.column import apart
 from hsmctl.screens.widgets.detail import heading, note_lines
-from hsmctl.screens.widgets.facts import finding_lines, hsm_facts, section
+from hsmctl.screens.widgets.facts import finding_lines, hsm_facts, next_step_text, section
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 from hsmctl.screens.widgets.plot import bar_line, is_worth_plotting, over_time
+from hsmctl.screens.widgets.repair_text import repair_lines
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster, Hsm
@@ -33,12 +33,14 @@ _VALUE = 7
 def hsm_findings(cluster: Cluster, hsm_id: str, fleet: FleetState, width: int) -> Iterator[Spans]:
     """Show what is wrong with an HSM; `f` fixes the first problem."""
     for index, problem in enumerate(problems_of_hsm(cluster, hsm_id, fleet)):
-        fix_title = ""
-        if index == 0 and (fix := fix_action(problem.next_step)):
-            fix_title = fix.title
-        effect = problem.details.effect if problem.details else ""
-        says = effect or f"Next: {next_step_text(problem.next_step)}"
-        yield from finding_lines(problem.mark, capital(problem.says), says, width, fix=fix_title)
+        says = problem.details.effect if problem.details else ""
+        if index == 0 and problem.repair and problem.repair.title:
+            yield from finding_lines(problem.mark, capital(problem.says), says, width)
+            yield from (*repair_lines(problem.repair, Size(width, 0)), ())
+        else:
+            fix = "" if index else fix_title(problem.next_step)
+            says = says or f"Next: {next_step_text(problem)}"
+            yield from finding_lines(problem.mark, capital(problem.says), says, width, fix=fix)
 
 
 def hsm_description(cluster: Cluster, hsm: Hsm, fleet: FleetState, width: int) -> list[Spans]:
@@ -100,10 +102,7 @@ def peer_lines(hsms: Sequence[HsmFigures], hsm_id: str, room: Size) -> Iterator[
         name_role = TextRole.STRONG if hsm.hsm_id == hsm_id else TextRole.MUTED
         name = SPACE, sign(hsm.mark), (f" {hsm.hsm_id}", name_role)
         keys = count_text(hsm.keys)
-        latest_sessions = None
-        if hsm.sessions:
-            latest_sessions = hsm.sessions[-1]
-        sessions = count_text(latest_sessions)
+        sessions = count_text(hsm.sessions)
         keys_role = TextRole.BAD if hsm.behind else TextRole.PLAIN
         yield apart(name, figures(keys, sessions, keys_role, TextRole.PLAIN), room.width)
     if len(shown) < len(ordered):

@@ -308,6 +308,8 @@ class NetScreen(ClusterBaseScreen):
         lines = [*path_lines(self._reachability, pair, room), ()]
         if links := self._link_lines(room):
             lines += [*links, ()]
+        if pair.primary:
+            title += f" · {pair.primary.code}"
         return title, [*lines, *self._detail(room)]
 
     def action_refresh(self) -> None:
@@ -512,10 +514,8 @@ class NetScreen(ClusterBaseScreen):
             self._targets.draw(lambda _: ())
         if pair and pair.primary:
             self._cause_panel.entitle(_cause_title(reachability, pair.primary.fix))
-            self._cause_panel.note(pair.primary.code)
         else:
             self._cause_panel.entitle("Notes")
-            self._cause_panel.note("")
         self.update_header()
 
     def _link_lines(self, room: Size) -> list[Spans]:

@@ -8,7 +8,6 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import ui_hint
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.short_names import listed
@@ -217,7 +216,7 @@ def cause_lines(reachability: Reachability, paths: ClientPaths, pair: PairResult
         blocks.append(_labelled("Note", caution, TextRole.WARN, room.width))
         blocks.append(_fix(command or finding.fix, room.width))
         if command:
-            blocks.append(_fix(finding.fix, room.width, "Or"))
+            blocks.append(_fix(finding.fix, room.width, "In AWS"))
         elif finding is pair.primary and begins_with_aws(finding.fix) and room.height > _LOW:
             blocks.append(
                 [((" " * _MARGIN, TextRole.PLAIN), *keycap("f", "Copy"), (_helps(paths, pair), TextRole.MUTED))]
@@ -321,7 +320,7 @@ def _labelled(label: str, text: str, text_role: TextRole, width: int) -> list[Sp
 def _fix(fix: str, width: int, title: str = "Next") -> list[Spans]:
     """Show a fix; a command is wrapped as in a shell."""
     if not begins_with_aws(fix):
-        return _labelled(title, ui_hint(fix), TextRole.ACCENT, width)
+        return _labelled(title, fix, TextRole.ACCENT, width)
     lines = _labelled(title, fix, TextRole.ACCENT, width - 2)
     is_in_quotes = False
     for index, (label, (text, text_role)) in enumerate(lines[:-1]):

@@ -9,7 +9,7 @@ from functools import cache, partial
 from typing import ClassVar
 
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.cluster_problems import problems_of
+from hsmctl.screens.state.cluster_problems import causes_of
 from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict
 from hsmctl.screens.state.command import UiCommand, needs_initialization
 from hsmctl.screens.state.command_list import (
@@ -154,10 +154,11 @@ class OverviewScreen(ClusterBaseScreen):
 
     def _is_of_selection(self, problem: Problem) -> bool:
         """Whether it is a problem of the selected HSM or client; any, if the selection is in their list."""
+        parts = (problem, *problem.parts)
         if self._part is self._zones:
-            return self._selected_hsm in (*problem.hsms, *problem.cut_off_hsms)
+            return any(self._selected_hsm in (*part.hsms, *part.cut_off_hsms) for part in parts)
         if self._part is self._clients:
-            return bool(problem.client) and problem.client == self._selected_client
+            return any(part.client and part.client == self._selected_client for part in parts)
         return True
 
     @property
@@ -175,7 +176,7 @@ class OverviewScreen(ClusterBaseScreen):
             yield Panel("Clients", self._clients, note="HSMs")
             yield Panel("Backups", self._backups)
             yield Panel("Capacity", self._capacity)
-        with _LastRow(classes="row rest"):
+        with _LastRow(classes="rest"):
             yield Panel("Recent events (UTC)", self._events, id="events")
             yield self._sessions
 
@@ -195,6 +196,7 @@ class OverviewScreen(ClusterBaseScreen):
         now = self.session.connection.clock.now
         self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
         self._problems_panel.show(self.cluster_problems())
+        self.set_class(not self._problems_panel.display, "-calm")
         if needs_initialization(self) and self.table.is_selection_gone:  # all that can be done is to finish it
             self._select_problem()
         if self.table.current and self.focused is None:
@@ -357,7 +359,7 @@ class OverviewScreen(ClusterBaseScreen):
         size = self.app.size
         tall = size.height >= 36
         other_panels_height = 22 if tall else 14
-        if problems := problems_of(self.cluster, self.fleet):
+        if problems := causes_of(self.cluster, self.fleet):
             most_problems = 6 if tall else 2
             other_panels_height += min(len(problems), most_problems) + 4
         room = Size(size.width, max(4, size.height - other_panels_height))

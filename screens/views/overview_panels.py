@@ -19,7 +19,7 @@ from hsmctl.base.text_format import age, counted
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.status.rules.client_findings import failed_probes, has_reached_all
 from hsmctl.status.rules.facts import ClientReach, Facts
-from hsmctl.status.rules.problem import Cause, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
@@ -68,7 +68,7 @@ def client_rows(status: ClusterStatus | None) -> list[ClientRow]:
         return []
     facts = status.facts
     reach = facts.reach.value if isinstance(facts.reach, Ok) else None
-    worst_problems = {problem.client: problem for problem in reversed(status.problems) if problem.client}
+    worst_problems = {problem.client: problem for problem in reversed(status.problems) if _is_of_client(problem)}
     links = reach.links if reach else {}
     failed_tests = {probe.client: probe for probe in reversed(failed_probes(facts))}
     rows = []
@@ -84,6 +84,10 @@ def client_rows(status: ClusterStatus | None) -> list[ClientRow]:
             state = "test failed"
         rows.append(ClientRow(name, mark, links.get(name, ""), state))
     return sorted(rows, key=lambda row: rank(row.mark))
+
+
+def _is_of_client(problem: Problem) -> bool:
+    return bool(problem.client) and not (problem.part_of and problem.cause is Cause.NOT_CONNECTED)
 
 
 def _path_state(facts: Facts, reach: ClientReach, client: str) -> str:

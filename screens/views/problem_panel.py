@@ -7,7 +7,7 @@ from datetime import datetime
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.hints import next_step_text
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans, wrap_text
 from hsmctl.screens.widgets.explained_table import ExplainedTable
@@ -66,9 +66,7 @@ class ProblemPanel(Panel):
         )
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
-        """What the title leaves out and the effect, or else the next step; then the done steps and the keys."""
-        from hsmctl.screens.widgets.facts import done_lines
-
+        """What the title leaves out and the effect, or else the next step; then the current step and the keys."""
         if self._instead and (says := self._instead(problem)):
             return [((f"   {says}", TextRole.MUTED),)]
         if self.is_attached and self.screen.has_class("-tall"):
@@ -77,21 +75,18 @@ class ProblemPanel(Panel):
             most_lines = 3
         else:
             most_lines = 2
-        done = done_lines(problem, width)[-(most_lines // 2) :]
-        most_lines -= len(done)
-        _, explanation = split_title(problem.says, self.table.filling_width)
+        _, explanation = split_title(problem.summary or problem.says, self.table.filling_width)
         if problem.details:
             for remark in (problem.details.effect, problem.details.caution):
                 longer = f"{explanation} {remark}".strip()
                 if not explanation or len(wrap_text(longer, width - 3)) <= most_lines:
                     explanation = longer
-        explanation = explanation or f"Next: {next_step_text(problem.next_step)}"
-        lines = wrap_spans(
-            (("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)), width, max(most_lines, _CAUSE_LINES)
-        )
+        explanation = explanation or problem.next_step.says
+        spans = ("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)
+        lines = wrap_spans(spans, width, max(most_lines, _CAUSE_LINES)) if explanation else ()
         if self.table.is_selection_gone:
-            return [*lines, *done, (("   ", TextRole.PLAIN), *keycap("↓", "Select"), (_GONE, TextRole.MUTED))]
-        return [*lines, *done, self._keys(problem, width)]
+            return [*lines, (("   ", TextRole.PLAIN), *keycap("↓", "Select"), (_GONE, TextRole.MUTED))]
+        return [*lines, self._keys(problem, width)]
 
 
 def split_title(says: str, width: int) -> tuple[str, str]:
@@ -116,38 +111,41 @@ def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: S
     if selected is None:
         return
     new_problems = [problem for problem in problems if problem.identity not in old_identities]
-    successors = [problem for problem in new_problems if _has_same_subject(problem, selected)]
+    successors = [problem for problem in new_problems if _succeeds(problem, selected)]
     if table.is_selection_gone and len(successors) == 1:
         table.select(successors[0].identity)
-    elif causes := [problem for problem in new_problems if problem.may_explain(selected)]:
-        table.select(causes[0].identity)
 
 
-def _has_same_subject(problem: Problem, earlier: Problem) -> bool:
-    return bool(problem.hsms) and (problem.topic, problem.hsms) == (earlier.topic, earlier.hsms)
+def _succeeds(problem: Problem, earlier: Problem) -> bool:
+    if problem.repair and earlier.repair and problem.repair.title:
+        return problem.repair.title == earlier.repair.title or problem.hsms == earlier.hsms
+    is_its_cause = any(part.identity == earlier.identity for part in problem.parts)
+    return is_its_cause or (bool(problem.hsms) and (problem.topic, problem.hsms) == (earlier.topic, earlier.hsms))
 
 
 def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
-    """Show the keys that deal with a problem; `opens` means that enter is one of them."""
+    """Show the current step of a problem and the keys that deal with it; `opens` means that enter is one of them."""
     from hsmctl.screens.views.fix import fix_action
+    from hsmctl.screens.widgets.repair_text import RUNNING
 
-    fix = fix_action(problem.next_step)
-    details = problem.details
-    keys = {}
-    if fix:
-        keys = {"f": fix.title}
-    if details and (not fix or fix.line != "check"):
-        keys["c"] = "Check again"
-    fix_saves_evidence = fix and fix.line == "evidence"
-    offers_evidence = details and any(step.action == "evidence" for step in details.steps)
-    if offers_evidence and not fix_saves_evidence and width >= _ROOMY:
-        keys["e"] = "Save a file for AWS Support"
+    repair = problem.repair
+    line: Spans = (("   ", TextRole.PLAIN),)
+    if repair and repair.progress:
+        line += ((f"{capital(repair.progress)}  ", TextRole.MUTED),)
+    fix = fix_action(repair.due.fix if repair else problem.next_step)
+    if repair and repair.is_running:
+        line += ((f"{repair.rows[repair.current].title}  ", TextRole.PLAIN), *RUNNING, ("  ", TextRole.PLAIN))
+    elif fix:
+        line += keycap("f", fix.title)
+    optional_keys = []
     if opens:
-        keys["enter"] = "Evidence" if details else "Details"
-    for optional_key in ("c", "enter", "e"):
-        if 0 < width < sum(len(text) for pair in keys.items() for text, _ in keycap(*pair)) + 3:
-            keys.pop(optional_key, None)
-    return ("   ", TextRole.PLAIN), *(span for pair in keys.items() for span in keycap(*pair))
+        optional_keys.append(keycap("enter", "All steps" if repair and repair.progress else "Details"))
+    if problem.details and not (repair and repair.is_done_by("sync check")):
+        optional_keys.append(keycap("c", "Check again"))
+    for key in optional_keys:
+        if not width or sum(len(text) for text, _ in (*line, *key)) <= width:
+            line += key
+    return line
 
 
 def problem_columns(
@@ -163,7 +161,7 @@ def problem_columns(
         return sign(problem.mark), (f" {_whose(problem)}", name_role)
 
     def what(problem: Problem) -> Spans:
-        words, _ = split_title(problem.says, table.filling_width)
+        words, _ = split_title(problem.summary or problem.says, table.filling_width)
         if of_several:
             return ((words, TextRole.PLAIN),)
         return (sign(problem.mark), (f" {words}", TextRole.STRONG))

@@ -16,7 +16,7 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
 from hsmctl.screens.state.cluster_verdict import checked_earlier
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
-from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, RELEASE
+from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, OPEN, RELEASE
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.shared_forms import COMPARE
@@ -27,7 +27,6 @@ from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
 from hsmctl.screens.views.check_verdict import check_scope, check_verdict
 from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.views.data_screen import Description
-from hsmctl.screens.views.fix import fix_action
 from hsmctl.screens.views.sync_coverage import Compared
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import wrap_spans
@@ -35,6 +34,7 @@ from hsmctl.screens.widgets.detail import Detail, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.legend import with_legend
 from hsmctl.screens.widgets.panel import Area, Panel
+from hsmctl.screens.widgets.repair_text import repair_lines
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tinted import TintedDetail
 from textual import on
@@ -55,9 +55,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceKind,
     NextStep,
     StepAction,
-    due_step,
 )
 from hsmctl.sync.rules.next_steps import with_next_steps
+from hsmctl.sync.rules.repair_list import Repair, listed_steps, repair_of_finding
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison_findings import row_finding
 
@@ -162,18 +162,16 @@ class SyncScreen(ClusterOrTokenScreen):
     @property
     def selected_fix(self) -> Fix:
         """The step that is due, of the selected finding or the worst one."""
-        _, steps = self._next_steps()
-        step = due_step(steps)
-        return step.fix if step else NO_FIX
+        _, repair = self._repair()
+        return repair.due.fix if repair else NO_FIX
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line; `f` is named after its step."""
-        fix = fix_action(self.selected_fix)
+        """The commands in the key line."""
         fold_label = "fold keys" if self._unfolded else "all keys"
         commands = (CHECK, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, COMPARE)
-        if fix and fix.line != CHECK.name:
-            return FIX._replace(label=fix.title), *commands
+        if self.selected_fix.command:
+            return FIX, OPEN, *commands
         return commands
 
     @property
@@ -207,7 +205,8 @@ class SyncScreen(ClusterOrTokenScreen):
         """Show the check, complete or not."""
         check = self.check
         self.verdict.draw(self._verdict)
-        made_from = (check.coverage or check.judgement or self._stored(), check.waiting_for, check.running)
+        is_repair = self.has_class("-repair")
+        made_from = (check.coverage or check.judgement or self._stored(), check.waiting_for, check.running, is_repair)
         if made_from != self._rows_made_from:
             self._rows_made_from = made_from
             if check.coverage:
@@ -217,7 +216,7 @@ class SyncScreen(ClusterOrTokenScreen):
                 self._counts = ()
                 self._logs = {}
             self._fill()
-            if self._checked_from and not check.running:
+            if (self._checked_from or (is_repair and self.rows.is_selection_gone)) and not check.running:
                 self._select_result()
         counted_at = max((hsm.at for hsm in self._counts if hsm.at), default=None)
         note = ""
@@ -311,11 +310,8 @@ class SyncScreen(ClusterOrTokenScreen):
             if self.selected_id:
                 evidence = sync_matrix.key_holding_lines(row, check, width, whole=True)
             hsms = sync_matrix.replica_lines(check, room)
-        finding, steps = self._next_steps()
-        next_steps: list[Spans] = []
-        if steps:
-            caution = finding.caution if finding else ""
-            next_steps = sync_evidence.step_lines(steps, caution, room)
+        caution, repair = self._repair()
+        next_steps = repair_lines(repair, room, caution) if repair else []
         lines: list[Spans] = []
         for part in (evidence, next_steps, hsms):
             if lines and part:
@@ -378,6 +374,8 @@ class SyncScreen(ClusterOrTokenScreen):
         self.rows.set_empty_text([((empty_text, TextRole.MUTED),)])
         if check.replicas:
             columns = sync_matrix.matrix_columns(check, size.width - 3)
+            if self.has_class("-repair", "-short"):
+                columns = tuple(column._replace(heading=column.heading[-1:]) for column in columns)
             self.rows.show(sync_matrix.matrix_rows(check, unfolded=unfolded), columns)
             lines = self.rows.counts[1] + max(len(column.heading) for column in columns)
         else:
@@ -421,14 +419,15 @@ class SyncScreen(ClusterOrTokenScreen):
         if check.not_read:
             why = f"Single HSMs were not read, so this is the whole cluster's evidence. {error_text(check.not_read)}"
             lines += note_lines(sign(Mark.ATTENTION), why, room.width)
-        if hold := self.fleet.holds.get(self._cluster_id):
+        hold = self.fleet.holds.get(self._cluster_id)
+        if hold and not self.has_class("-repair"):  # a repair shows its hold as a step
             lines += note_lines(sign(Mark.ATTENTION), f"On hold by {hold.set_by}: {hold.reason}", room.width)
         elif self.cluster and (error := self.fleet.holds_error):
             lines += note_lines(sign(Mark.UNREADABLE), f"Cannot tell whether it is on hold: {error}", room.width)
         if scope := check_scope(check):
             if check.replicas and self.cluster and self.session.by_coverage(self.cluster):
                 scope += " :check --via login asks the whole cluster."
-            lines += wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width)
+            lines += wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width, 1 if self.has_class("-repair") else None)
         return lines
 
     def _before_token_check(self) -> str:
@@ -454,28 +453,31 @@ class SyncScreen(ClusterOrTokenScreen):
             return replace(row_finding(report, row), caution=_KEEP)
         return row.finding if isinstance(row, Compared) else None
 
-    def _next_steps(self) -> tuple[CoverageFinding | None, Sequence[NextStep]]:
-        """The selected finding or else the worst, and its steps. Else those of an open problem or a hold."""
+    def _repair(self) -> tuple[str, Repair | None]:
+        """The caution and the repair of the selected finding, or else the worst; else of a problem or a hold."""
         problems = self.fleet.problems.get(self._cluster_id, ())
         check = self.check
+        finding = self._finding() or self._finding(first=True)
+        caution = finding.caution if finding else ""
         if self.cluster is None and check.judgement and check.judgement.different:
             row = self.rows.current
             if not isinstance(row, ComparedKey) or row.agrees:
                 row = check.judgement.different[0]
             names = [reading.replica.name for reading in check.judgement.report.readings]
-            return self._finding() or self._finding(first=True), token_steps(row, names)
-        if finding := self._finding() or self._finding(first=True):
-            known = [problem.details for problem in problems if problem.details and problem.about == finding.name]
-            if same := [details for details in known if details.identity == finding.identity] or known:
-                return finding, same[0].steps
+            return caution, listed_steps(token_steps(row, names))
+        if finding:
+            known = [problem for problem in problems if problem.repair and problem.about == finding.name]
+            if same := [problem for problem in known if problem.part == finding.identity] or known:
+                return caution, same[0].repair
             if facts := self.fleet.facts(self.cluster):
-                return finding, with_next_steps([finding], facts.situation)[0].steps
-            return finding, (_CHECK_AGAIN,)
+                return caution, repair_of_finding(with_next_steps([finding], facts.situation)[0], facts.situation)
+            return caution, listed_steps((_CHECK_AGAIN,))
         mark, _, _ = check_verdict(check)
         if check.ended and mark not in (Mark.REPORTED, Mark.PROVED):
-            return None, (_CHECK_AGAIN,)
-        open_steps = (problem.steps for problem in problems if problem.details or problem.cause is Cause.HELD)
-        return None, next(open_steps, ())
+            return "", listed_steps((_CHECK_AGAIN,))
+        return "", next(
+            (problem.repair for problem in problems if problem.details or problem.cause is Cause.HELD), None
+        )
 
     def _title(self) -> str:
         row = self.rows.current
@@ -487,13 +489,15 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @on(Table.Moved)
     def _explain(self) -> None:
-        finding, steps = self._next_steps()
+        caution, repair = self._repair()
         self._evidence_panel.entitle(self._title())
-        self.set_class(not steps, "-quiet")
-        if steps:
-            caution = finding.caution if finding else ""
-            self._steps_panel.entitle("Next steps")
-            self._steps.draw(partial(sync_evidence.step_lines, steps, caution))
+        self.set_class(not repair, "-quiet")
+        wants_keys = self._unfolded or self._searching or (self.check.replicas and not self.check.through_host)
+        self.set_class(bool(repair and repair.title and not wants_keys), "-repair")
+        self._steps_panel.note(repair.progress if repair else "")
+        if repair:
+            self._steps_panel.entitle(repair.title or "Next steps")
+            self._steps.draw(lambda room: repair_lines(repair, room, caution))
         else:
             self._steps_panel.entitle("Ways to check")
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))

@@ -1,12 +1,10 @@
-"""Draw the chain of evidence behind a finding, its next steps, and the earlier checks."""
+"""Draw the chain of evidence behind a finding, the ways to check, and the earlier checks."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from itertools import groupby
 
-from hsmctl.screens.state.hints import step_title, ui_hint
 from hsmctl.screens.widgets.column import apart, wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
@@ -15,19 +13,11 @@ from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    Clue,
-    CoverageFinding,
-    EvidenceLevel,
-    NextStep,
-    StepAction,
-    due_step,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, CoverageFinding, EvidenceLevel
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _INFERRED = "inferred"
 _SOURCES = {"": "", _INFERRED: _INFERRED, "audit log": "from the audit log"}
-_KEYS = {StepAction.HOLD: ":hold", StepAction.CHECK: "c", StepAction.EVIDENCE: "e", StepAction.RELEASE: ":release"}
 
 
 def finding_lines(finding: CoverageFinding, room: Size) -> list[Spans]:
@@ -95,61 +85,6 @@ def name_lines(title: str, names: Sequence[str], room: Size) -> list[Spans]:
     columns = [cells[start : start + rows] for start in range(0, len(cells), rows)]
     note = "a lists all keys" if len(cells) < len(names) else ""
     return [(), heading(title, note), *in_columns(columns, width)]
-
-
-def step_lines(steps: Sequence[NextStep], caution: str, room: Size) -> list[Spans]:
-    """Show the steps with their keys, as fully as the room allows; `f` does the one that is due."""
-    current = due_step([step for step in steps if step.command])
-    sentences = wrap_spans((SPACE, sign(Mark.ATTENTION), (f" {caution}", TextRole.STRONG)), room.width)
-    warning = []
-    if caution:
-        warning = tinted(sentences, TextRole.WARN)
-    blocks = [list(_step(step, room.width, current=step is current)) for step in steps]
-    brief_blocks = []
-    for step, block in zip(steps, blocks, strict=True):
-        if step is current:
-            brief_blocks.append(block)
-        else:
-            brief_blocks.append(block[:1])
-    forms = (
-        [line for block in (*blocks, warning) if block for line in ((), *block)][1:],
-        [line for block in (*blocks, warning) for line in block],
-        [line for block in (*brief_blocks, warning) for line in block],
-    )
-    for form in forms:
-        if len(form) <= room.height:
-            return form
-    shown = current or due_step(steps) or steps[0]
-    block = list(_step(replace(shown, title=step_title(shown.title)), room.width, current=shown is current))
-    done = [lines[0] for step, lines in zip(steps, blocks, strict=True) if step.done][-1:]
-    height = max(1, room.height - len(warning))
-    if done and len(block) >= height:
-        return [*done, block[0]][-height:] + warning
-    return [*done, *block][:height] + warning
-
-
-def _step(step: NextStep, width: int, *, current: bool) -> Iterator[Spans]:
-    if step.done:
-        lead = sign(Mark.REPORTED)
-        key = ""
-    elif current:
-        lead = "●", TextRole.HEADING
-        key = "f"
-    else:
-        lead = "○", TextRole.MUTED
-        key = _KEYS.get(step.action, "")
-    title_role = TextRole.STRONG if current else TextRole.PLAIN
-    cap: Spans = ()
-    if key:
-        cap = ((f" {key} ", TextRole.KEYCAP),)
-    title, *more = wrap_text(step.title, max(20, width - 8)) if current and step.title else [step.title]
-    yield apart((SPACE, lead, (f" {title}", title_role)), cap, width)
-    yield from (((f"   {line}", title_role),) for line in more)
-    says = step.says
-    if says:
-        yield from wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), width)
-    if step.action in (StepAction.REPAIR, StepAction.REPLACE) and step.command:
-        yield from wrap_spans((("   ", TextRole.PLAIN), (ui_hint(step.command), TextRole.ACCENT)), width)
 
 
 def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:

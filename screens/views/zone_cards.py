@@ -12,13 +12,11 @@ from hsmctl.screens.widgets.column import apart, fit_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
-from hsmctl.screens.widgets.plot import is_worth_plotting
 from textual import events
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.geometry import Size
 from textual.message import Message
-from textual.widgets import Sparkline
 
 from hsmctl.base.marks import Tone
 from hsmctl.base.text_format import counted
@@ -40,14 +38,13 @@ class HsmClicked(Message):
 
 
 class HsmTile(Detail):
-    """One HSM: its state, keys, users, and its sessions of the last minutes."""
+    """One HSM: its state, keys, users and sessions."""
 
     ALLOW_SELECT = False
 
     def __init__(self) -> None:
-        self._plot = Sparkline(summary_function=max)
         self._shown_hsm: tuple[HsmFigures, bool] | None = None
-        super().__init__(self._plot)
+        super().__init__()
 
     def show_hsm(self, hsm: HsmFigures, *, selected: bool) -> None:
         """Show these figures."""
@@ -62,10 +59,6 @@ class HsmTile(Detail):
             tint = "-warn"
         if " ".join(self.classes) != tint:
             self.set_classes(tint)
-        self._plot.visible = is_worth_plotting(hsm.samples)
-        values = hsm.sessions
-        # Sparkline scales from its least value, so a 0 hides in the first column.
-        self._plot.data = [0, *(value for value in values for _ in range(400 // len(values) + 1))]
         self.draw(lambda room: _tile_lines(hsm, room.width - 1, selected=selected))
 
     def on_click(self, event: events.Click) -> None:
@@ -288,17 +281,12 @@ def _state(hsm: HsmFigures) -> Span:
 
 
 def _tile_lines(hsm: HsmFigures, width: int, *, selected: bool) -> list[Spans]:
-    """The id and the state, then the figures. A state that does not fit beside the id replaces the users."""
-    name = _name(hsm, TextRole.STRONG, selected=selected)
-    state = _state(hsm)
-    keys_role = TextRole.BAD if hsm.behind else TextRole.PLAIN
-    keys = ((f"   {_count(hsm.keys, 'key')}", keys_role),)
-    latest_sessions = hsm.samples[-1].value if hsm.samples else None
-    sessions = apart((SPACE,), ((_count(latest_sessions, "session"), TextRole.MUTED),), width)
-    if len(hsm.hsm_id) + len(state[0]) + 4 > width:
-        return [name, apart(keys, (state,), width), sessions]
+    """The id, the state, and the figures."""
+    keys = (f"   {_count(hsm.keys, 'key')}", TextRole.BAD if hsm.behind else TextRole.PLAIN)
+    sessions = ((_count(hsm.sessions, "session"), TextRole.MUTED),)
     users = ((_count(hsm.users, "user"), TextRole.MUTED),)
-    return [apart(name, (state,), width), apart(keys, users, width), sessions]
+    state = ("   ", TextRole.PLAIN), _state(hsm)
+    return [_name(hsm, TextRole.STRONG, selected=selected), apart(state, sessions, width), apart((keys,), users, width)]
 
 
 def _rows(hsms: Sequence[HsmFigures], room: Size, selected: str) -> list[list[_Cell]]:

@@ -222,11 +222,11 @@ class ConfirmWindow(Window[Plan | None]):
         plan = self._wording.plan(plan)
         final_steps = [numbered for numbered in enumerate(plan.steps, 1) if plan_text.is_final(numbered, self._done)]
         with self._frame:
-            if self._failed:
+            if self._plan.unmet:
                 yield VerticalGroup(*self._failed, classes="apart")
-            if plan.warnings:
-                yield _part(partial(plan_text.warning_lines, plan), "apart if-long")
             yield from self._steps(plan, summed_up=len(final_steps) > _PINNED)
+            if self._failed and not self._plan.unmet:  # they came with their waivers
+                yield VerticalGroup(*self._failed, classes="effects")
             yield from self._effects(plan)
             yield VerticalGroup(*self._folds(plan), classes="folds")
             with VerticalGroup(classes="foot"):
@@ -236,6 +236,7 @@ class ConfirmWindow(Window[Plan | None]):
                 else:
                     yield _part(partial(plan_text.final_lines, final_steps), "-bad if-long")
                 yield _part(partial(plan_text.cost_lines, plan), "if-long")
+                yield _part(partial(plan_text.first_warning_lines, plan), "if-long")
                 yield from self._foot()
 
     def _steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
@@ -254,7 +255,7 @@ class ConfirmWindow(Window[Plan | None]):
         cost = partial(plan_text.cost_lines, plan)
         if any(effects(0)) or any(cost(0)) or plan.warnings:
             warnings = partial(plan_text.warning_lines, plan)
-            yield VerticalGroup(_part(effects), _part(cost, "if-short"), _part(warnings, "if-short"), classes="effects")
+            yield VerticalGroup(_part(effects), _part(cost, "if-short"), _part(warnings), classes="effects")
 
     def _folds(self, plan: Plan) -> Iterator[Widget]:
         passed = [check for check in plan_text.checks_of(plan) if check.holds and not check.fingerprint]

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import error_hint, next_step_text, step_title
+from hsmctl.screens.state.hints import error_hint
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
+from hsmctl.screens.widgets.repair_text import repair_lines
 from hsmctl.screens.widgets.tinted import tinted
+from textual.geometry import Size
 
 from hsmctl.aws.cluster import Certificates, Cluster, Hsm
 from hsmctl.base.errors import HsmctlError
@@ -135,23 +137,18 @@ def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
         lines += note_lines(sign(problem.mark), problem.says, width)
         if problem.details and problem.details.effect:
             lines += wrap_spans((("   ", TextRole.PLAIN), (problem.details.effect, TextRole.MUTED)), width - 1)
-        lines += done_lines(problem, width - 1)
-        lines += wrap_spans(
-            (("   next  ", TextRole.MUTED), (next_step_text(problem.next_step), TextRole.ACCENT)), width - 1
-        )
-    return lines
-
-
-def done_lines(problem: Problem, width: int) -> list[Spans]:
-    """Tick the steps of a problem that are done, as many in a line as fit."""
-    lines: list[Spans] = []
-    for title in (step_title(step.title) for step in problem.steps if step.done):
-        tick = (("   ", TextRole.PLAIN), sign(Mark.REPORTED), (f" {title}", TextRole.MUTED))
-        if lines and sum(len(text) for text, _ in (*lines[-1], *tick)) <= width:
-            lines[-1] = (*lines[-1], *tick)
+        for says in dict.fromkeys(part.says for part in problem.parts):
+            lines += muted_lines(f"Also, {says}", width - 1, 3)
+        if problem.repair and problem.repair.progress:
+            lines += [(), *repair_lines(problem.repair, Size(width - 1, 0))]
         else:
-            lines.append(tick)
+            lines += wrap_spans((("   next  ", TextRole.MUTED), (next_step_text(problem), TextRole.ACCENT)), width - 1)
     return lines
+
+
+def next_step_text(problem: Problem) -> str:
+    """Return what to do about a problem."""
+    return str(problem.next_step) or "press r to read it again"
 
 
 def cluster_title(cluster: Cluster) -> str:

@@ -123,6 +123,14 @@ def warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
         yield from wrap_spans((sign(Mark.ATTENTION), (f" {capital(warning)}", TextRole.WARN)), width)
 
 
+def first_warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
+    """Remind in one line of the warnings, which may be out of sight."""
+    if first := next(warning_lines(plan, 10 * width), None):
+        is_all = len(plan.warnings) == 1 and sum(len(text) for text, _ in first) <= width
+        note = "" if is_all else f"{counted(len(plan.warnings), 'warning')} below the steps"
+        yield apart(first, ((note, TextRole.MUTED),), width)
+
+
 def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
     counts = [len(cluster.hsms)]
     for change, run in groupby(_HSM_CHANGES[step.action] for step in plan.steps if step.action in _HSM_CHANGES):

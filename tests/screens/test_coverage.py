@@ -68,7 +68,9 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
     async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("c", "s")
         await stage.sees_line("NOT IN SYNC", "User app_user is missing on at least one HSM (and 1 more problem)")
-        await stage.sees("hsmctl user repair app_user")
+        await stage.sees_line("● Repair the user", " f ")
+        await stage.press("Y")
+        assert stage.app.clipboard.startswith("hsmctl user repair app_user")
         await stage.press("down")
         await stage.sees(f"The key is probably missing on {HSMS[1]}", "inferred", "Do not delete or recreate")
         assert [each.hsms for each in stage.app.sessions.problems if each.details] == [(), (HSMS[1],)]
@@ -78,12 +80,14 @@ async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp
     made = lacking_a_key()
     async with staged(made.hsmctl(PROD, folder=tmp_path), every=NEVER) as stage:
         await stage.press("c", "s")
-        await stage.sees("The key is probably missing")
-        await stage.sees_line("● Block deletions", " f ")
+        await stage.sees("is missing, probably on", "○ 8  Check the cluster")
+        await stage.sees_line("● 1  Block deletions", " f ")
+        place = stage.text.index("1  Block deletions")
         await stage.pilot.press("f")
         await stage.sees("^j hold")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("On hold by", "● Check again", "✓ Block deletions")
+        await stage.sees("× 1 problem", "● 2  Wait 15 minutes", "✓ 1  Block deletions")
+        assert stage.text.index("1  Block deletions") == place
         await stage.enter(f"evidence {tmp_path}/case.json")
         await stage.sees("1 differing key, names redacted")
         assert json.loads((tmp_path / "case.json").read_text())["verdict"] == "not in sync"

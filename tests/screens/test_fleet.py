@@ -88,8 +88,9 @@ async def test_degraded_hsms_and_lonely_ones_are_told() -> None:
     world.plane.held = {CLUSTER: replace(three_hsms(), hsms=(first, bad, going))}
     async with opened(world, size=(120, 40)) as stage:
         await stage.sees(f"{HSMS[1]} is degraded: hardware failure")
-        await stage.sees(f"Only {HSMS[0]} is active")
         await stage.sees_line("ACTIVE", "1/3")
+        await stage.press("exclamation_mark")
+        await stage.sees("× 1 problem", f"Also, only {HSMS[0]} is active")
 
 
 async def test_words_of_aws_are_neither_markup_nor_terminal_codes() -> None:

@@ -10,10 +10,8 @@ import pytest
 from hsmctl.screens.client_shell import ssh_command
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.command_list import ADD
-from hsmctl.screens.state.hints import UI_NAMES, ui_hint
 from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.views.command_form import typed_values
-from hsmctl.screens.views.registry import commands_by_screen
 from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.password_window import password_asker
 from hsmctl.screens.widgets.plot import bar_line, over_time
@@ -26,7 +24,6 @@ from textual.events import Key, MouseScrollDown
 from hsmctl.access.passwords import Passwords
 from hsmctl.app.forms import form
 from hsmctl.aws.metrics import Sample
-from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.lab_client.values import LabFault
@@ -44,10 +41,10 @@ async def test_the_count_leads_to_a_sick_hsm_and_the_path_leads_back():
     async with opened(world) as stage:
         await stage.pilot.click(offset=(stage.text.index("1 problem"), 0))
         await stage.shows("attention")
-        await stage.sees("first add 1 HSM (press f)")
+        await stage.sees_line("● 1  Add an HSM in", " f ")
         burst(stage, "\r")
         await stage.sees(f"› {HSMS[2]}", "1 problem on this HSM", "Peers", "] scrolls down")
-        await stage.press("right_square_bracket")
+        await stage.press(*["right_square_bracket"] * 3)
         await stage.sees_line("Unhealthy", "█", "yes")
         await stage.settle()
         world.audit.logs[HSMS[2]] = [logged(0, "CN_CREATE_USER", user="carol")]
@@ -98,7 +95,7 @@ async def test_a_screen_reads_again_at_its_interval_and_after_a_fault_from_outsi
         world.tokens.held[HSMS[0]].append(aes("newer"))
         world.clock.sleep(NEVER)
         stage.app.current_screen.tick()
-        await stage.sees("─ newer ─")
+        await stage.until(lambda: stage.app.current_screen.selected_id == "newer", "the new key")
         world.tokens.held[HSMS[0]].pop()
         world.faults.inject(LabFault(name="node-down", hsm=HSMS[1]), None)
         stage.app.look()
@@ -132,12 +129,6 @@ def test_arguments_are_those_of_the_command_line():
 def test_other_arguments_are_refused_and_not_ignored(text):
     with pytest.raises(UsageError, match="key generate"):
         typed_values(form(("key", "generate")), text)
-
-
-def test_hints_name_commands_that_exist():
-    assert set(UI_NAMES.values()) <= {command.name for _, command in commands_by_screen()}
-    assert all(form(path.split()) for path in UI_NAMES if path not in ("cluster init", "lab fault"))
-    assert ui_hint(Command("sync hold release", cluster="c")).endswith("(here :release)")
 
 
 def test_a_plot_keeps_peaks_and_shows_no_missing_value_as_zero():

@@ -66,8 +66,11 @@ async def test_the_worst_way_is_drawn_first_and_the_others_follow() -> None:
     _, connection, _ = prepared("closed-acl-in-one-subnet")
     async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
-        await stage.sees("app1 cannot reach 2 of 3 HSMs", "Path app1 → hsm-2", "NACL_FWD_EGRESS_DENY")
-        await stage.press("h", "h")
+        await stage.sees("app1 cannot reach 2 of 3 HSMs", "Path app1 → hsm-2")
+        assert "NACL_" not in stage.text
+        await stage.press("d")
+        await stage.sees("NACL_FWD_EGRESS_DENY")
+        await stage.press("escape", "h", "h")
         await stage.sees("Path app1 → hsm-1", "›✓ allowed")
 
 
@@ -89,7 +92,7 @@ async def test_the_fix_of_a_new_problem_is_not_taken_from_an_older_reading() -> 
         await stage.sees("network blocked")
         assert stage.app.current_screen.table.select(stage.app.sessions.problems[0].identity)
         await stage.press("f")
-        await stage.sees("NACL_FWD_EGRESS_DENY")
+        await stage.sees("denies outbound")
         await stage.press("1")
         calls = world.network.calls
         await stage.press("f", "f")
@@ -101,7 +104,8 @@ async def test_the_fix_of_a_new_problem_is_not_taken_from_an_older_reading() -> 
         await stage.settle()
         stage.app.go("net", stage.app.last_cluster)
         assert stage.app.current_screen.pair is None
-        await stage.sees("NACL_FWD_INGRESS_DENY")
+        screen = stage.app.current_screen
+        await stage.until(lambda: screen.pair and screen.pair.primary.code == "NACL_FWD_INGRESS_DENY", "the new cause")
         await stage.press("f")
         assert "--ingress" in stage.app.clipboard
 
@@ -111,7 +115,7 @@ async def test_a_small_screen_keeps_the_failed_hop_and_the_fix() -> None:
     async with staged(connection) as stage:
         await stage.press("n")
         await stage.sees_line("Transit gateway", "×")
-        await stage.sees("other hops", "TGW_AZ_NOT_ATTACHED", " Next ")
+        await stage.sees("other hops", "az not attached", " Next ")
 
 
 @pytest.mark.parametrize("key", ["f", "enter"])

@@ -71,10 +71,10 @@ async def test_a_healthy_hsm_is_told_apart_from_the_problem_below_it():
     world = healthy()
     FAULTS["hsm-degraded"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
-        await stage.sees("Next: Replace")
+        await stage.sees("Step 1 of 3")
         await stage.press("left", "left")
         await stage.sees(f"does not name {HSMS[0]}")
-        assert "Next: Replace" not in stage.text
+        assert "Step 1 of 3" not in stage.text
 
 
 async def test_when_aws_stops_answering_the_verdict_is_unknown():

@@ -3,6 +3,7 @@
 import json
 import re
 import time
+from itertools import pairwise
 
 import pytest
 from support.advice.truth import group_rules, keys_of_hsm
@@ -14,6 +15,7 @@ pytestmark = pytest.mark.slow
 
 _LONGEST_SECONDS = 600
 """For a busy machine. It is less than the 15 minutes for which a key that went missing just now is waited for."""
+_ROW = re.compile(r"││ ([✓●○–]) (\d)  (Block|Wait|Find|Add|Check|Release|Remove) ")
 _WINDOW = re.compile(r"esc (cancel|close)")
 
 
@@ -27,9 +29,12 @@ def test_the_demo_goes_from_red_to_green():
         key = set().union(*(_missing_key(files, node["hsm_id"]) for node in before["nodes"]))
         assert key
 
-        screens = _follow(terminal, until="✓ HEALTHY")
+        terminal.press("Enter")
+        terminal.sees("Repair of db-kek-000")
 
-        assert any("✓ Block deletions" in screen and "✓ Wait 15 minutes" in screen for screen in screens)
+        screens = _follow(terminal, until="✓ no problems")
+
+        _assert_one_calm_list(screens)
         _, after = _lab(terminal)
         assert not any(node["faults"] for node in after["nodes"])
         assert not any("an HSM has fewer keys" in screen for screen in screens)
@@ -60,6 +65,23 @@ def test_a_blocked_client_goes_to_green():
         new_rules = group_rules(files)
         assert {rule.ports for rule in new_rules} == {"2223-2225"}
         assert all(rule.peer.startswith("sg-") or rule.peer.endswith("/32") for rule in new_rules)
+
+
+def _assert_one_calm_list(screens):
+    """The count of problems never rises, nothing is unknown, and each row keeps its line and its tick."""
+    lists = []
+    for screen in screens:
+        header, _, _, _, verdict, *_ = lines = screen.splitlines()
+        assert not re.search(r"\d\d? problems|\? 1 problem", header), screen
+        assert "UNKNOWN" not in verdict, screen
+        rows = [(place, *row.groups()) for place, line in enumerate(lines) if (row := _ROW.search(line))]
+        if "Repair of db-kek-000" in screen and not _WINDOW.search(screen):
+            lists.append(rows)
+    assert len({tuple((place, number, word) for place, _, number, word in rows) for rows in lists}) == 1
+    ticks = [{number for _, sign, number, _ in rows if sign == "✓"} for rows in lists]
+    assert all(before <= after for before, after in pairwise(ticks))
+    assert {"1", "2", "3", "4", "5", "6"} <= ticks[-1]
+    assert any("● running" in screen for screen in screens)
 
 
 def _start_lab(terminal, *keys):
@@ -96,7 +118,9 @@ def _follow(terminal, until):
             terminal.press("C-j")
         elif "r check again" in screen:
             terminal.press("C-r")
-        time.sleep(2)
+        for _ in range(4):
+            time.sleep(0.5)
+            screens.append(terminal.text)
     if _WINDOW.search(screen):  # the last f was one too many
         terminal.press("Escape")
         time.sleep(2)

@@ -15,6 +15,7 @@ from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
+from hsmctl.net.rules.finding import Direction, FindingCode, make_finding
 from hsmctl.net.rules.past_probe import probes_to_store
 from hsmctl.status.rules.client_findings import has_reached_all
 from hsmctl.status.rules.facts import ClientReach, Facts
@@ -97,6 +98,23 @@ def test_a_failure_is_no_second_problem_beside_its_cause(hsm, causes):
     assert [each.cause for each in problems(probed(LOST, hsm=hsm), reach=reach)] == [Cause.PATH, *causes]
     unhealthy = Ok({FIRST.hsm_id: [Sample(NOW, 1)], SECOND.hsm_id: [Sample(NOW, 0)]})
     assert [each.cause for each in problems(probed(LOST, hsm=hsm), unhealthy=unhealthy)] == causes
+
+
+@pytest.mark.parametrize(("second_group", "listed"), [("sg-1", ["app1"]), ("sg-2", ["app1", "app2"])])
+def test_clients_that_one_security_group_blocks_are_one_problem(second_group, listed):
+    def cause(group):
+        code = FindingCode.SG_INGRESS_NO_MATCH
+        return make_finding(code, Direction.FORWARD, "no rule allows it", evidence=(group,), fix="")
+
+    reach = ClientReach(
+        verdicts={"app1": "blocked", "app2": "blocked"},
+        blocked={"app1": HSMS, "app2": HSMS},
+        causes={"app1": cause("sg-1"), "app2": cause(second_group)},
+    )
+    found = [problem for problem in problems([], reach=Ok(reach)) if problem.part_of is None]
+    assert [problem.client for problem in found] == listed
+    assert "app2" in found[-1].summary
+    assert "SG_INGRESS" not in found[0].summary
 
 
 def test_a_path_is_reached_only_after_a_recent_test_of_every_hsm():

@@ -161,6 +161,7 @@ def _in_status(world: FaultyWorld) -> list[tuple[str, ...]]:
     signs = iter(re.findall(rf"^(\S) +(?:{'|'.join(StatusTopic)}) ", table, re.MULTILINE))
     findings = [each for row in data["clusters"] for each in row["findings"] if each["severity"] != "ok"]
     listed = [(next(signs), each["topic"], each["cause"], each["about"] or "", each["says"]) for each in findings]
+    listed = [problem for problem, finding in zip(listed, findings, strict=True) if finding["part_of"] is None]
     return listed + [("?", "state", "unread", "", region["why"]) for region in data["unread"]]
 
 

@@ -13,6 +13,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.observation import KeyCount, Method, Observation, Scope
+from hsmctl.status.rules.causes import during_repairs
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
@@ -53,16 +54,20 @@ def missing(lacking=(FAULTY,), holders=(GOOD,), minutes=60, name="kek", *, read=
     return look
 
 
-def due(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True):
-    """The commands that `status` advises, without their ids and options."""
+def judged(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True, held_at=HOLD.set_at):
     facts = Facts(
         cluster=replace(three_hsms(), hsms=hsms),
         at=NOW,
         memory=memory_of(*looks),
         hold=Ok(hold),
-        actions=EarlierActions(purchases=bought, is_hold_for_keys=for_keys),
+        actions=EarlierActions(purchases=bought, is_hold_for_keys=for_keys, held_at=held_at),
     )
-    problems = cluster_status(facts).problems
+    return cluster_status(facts).problems
+
+
+def due(*looks, **situation):
+    """The commands that `status` advises, without their ids and options."""
+    problems = judged(*looks, **situation)
     assert all(problem.next_step for problem in problems)
     commands = [step.command for problem in problems for step in problem.steps if step.due and step.command]
     return {command.options.get("--via") or command.verb for command in commands}
@@ -81,6 +86,62 @@ def test_a_missing_key_from_the_alarm_to_the_release():
     assert due(shown, hsms=(GOOD, NEW), hold=None) == {"sync check"}
     assert due(hsms=(GOOD, NEW)) == {"sync check"}
     assert due(CHECKED, hsms=(GOOD, NEW)) == {"sync hold release"}
+
+
+def rows(*looks, **situation):
+    """The list of the only problem, a sign for each row."""
+    (problem,) = (problem for problem in judged(*looks, **situation) if problem.part_of is None)
+    repair = problem.repair
+    signs = ["✓" if row.is_done else "-" for row in repair.rows]
+    assert signs[repair.current] == "-"
+    signs[repair.current] = "»" if repair.is_running else "●"
+    return "".join(signs)
+
+
+def test_the_repair_of_a_missing_key_is_one_problem_with_the_same_rows_to_the_end():
+    three = (GOOD, FAULTY, NEW)
+    shown = missing(holders=(GOOD, NEW), read=True)
+    joining = replace(NEW, state=HsmState.CREATE_IN_PROGRESS)
+    leaving = replace(FAULTY, state=HsmState.DELETE_IN_PROGRESS)
+    assert rows(missing(minutes=14), hold=None, held_at=None) == "●-✓-----"
+    assert rows(missing(minutes=14)) == "✓●✓-----"
+    assert rows(missing(holders=())) == "✓✓●-----"
+    assert rows(missing()) == "✓✓✓●----"
+    assert rows(missing(), hsms=(GOOD, FAULTY, joining)) == "✓✓✓»----"
+    assert rows(missing(), hsms=three) == "✓✓✓✓●---"
+    assert rows(shown, hsms=three) == "✓✓✓✓✓●--"
+    assert rows(shown, hsms=three, hold=None) == "✓✓✓✓✓✓●-"
+    assert rows(shown, CHECKED, hsms=(GOOD, leaving, NEW), hold=None) == "✓✓✓✓✓✓»-"
+    assert rows(shown, CHECKED, hsms=(GOOD, NEW), hold=None) == "✓✓✓✓✓✓✓●"
+
+
+def test_a_step_that_was_left_out_has_no_tick():
+    shown = missing(holders=(GOOD, NEW), minutes=5, read=True)
+    assert rows(shown, hsms=(GOOD, FAULTY, NEW), hold=None, held_at=None) == "--✓✓✓-●-"
+    assert rows(hsms=(GOOD, FAILED, NEW), hold=None) == "-●-"
+
+
+def test_a_hold_from_before_the_alarm_is_a_problem_of_its_own():
+    problems = judged(missing(minutes=20), for_keys=False)
+    assert [problem.part_of for problem in problems] == [None, None]
+
+
+def test_the_last_check_of_a_repair_is_in_progress_for_those_who_watch_it():
+    problems = judged(missing(holders=(GOOD, NEW), read=True), hsms=(GOOD, NEW), hold=None)
+    assert [problem.severity for problem in problems] == ["unknown"]
+    (watched,) = during_repairs(problems, ["sync check"], NOW)
+    assert watched.severity == "pending"
+    assert watched.repair.is_running
+    assert during_repairs(problems, [], NOW + timedelta(days=2)) == problems
+
+
+def test_the_repair_of_a_failed_hsm_is_one_problem_with_the_same_rows_to_the_end():
+    repairing = {"hold": None, "bought": (BOUGHT,)}
+    assert rows(hsms=(GOOD, FAILED), hold=None) == "●--"
+    assert rows(hsms=(GOOD, FAILED, replace(NEW, state=HsmState.CREATE_IN_PROGRESS)), **repairing) == "»--"
+    assert rows(hsms=(GOOD, FAILED, NEW), **repairing) == "✓●-"
+    assert rows(CHECKED, hsms=(GOOD, FAILED, NEW), **repairing) == "✓✓●"
+    assert rows(CHECKED, hsms=(GOOD, replace(FAILED, state=HsmState.DELETE_IN_PROGRESS), NEW), **repairing) == "✓✓»"
 
 
 def test_a_hold_for_another_reason_is_not_released_while_a_key_is_missing():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -12,7 +13,6 @@ from typing import NamedTuple, TypeVar
 
 import click
 
-from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command, parts_of
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
@@ -94,6 +94,8 @@ class StatusFindingRow:
     next_steps: tuple[NextStep, ...] = ()
     caution: str | None = None
     """What must not be done."""
+    part_of: int | None = None
+    """The position among the cluster's findings, from 0, of the one that it follows from."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -181,6 +183,7 @@ def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
     findings = [*(finding for _, status in statuses for finding in status.findings), *work_problems]
     severities = [finding.severity for finding in findings]
     counts = {str(severity): severities.count(severity) for severity in StatusSeverity}
+    causes = Counter(finding.severity for finding in findings if finding.part_of is None)
     if unread:
         severities.append(StatusSeverity.UNKNOWN)
     not_asked = None
@@ -194,7 +197,7 @@ def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
         not_asked = _NOT_ASKED
     return StatusShown(
         severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
-        says=_summary(counts, len(statuses), [region.place for region in unread], errors),
+        says=_summary(causes, len(statuses), [region.place for region in unread], errors),
         exit=exit_code([status for _, status in statuses], errors, work_problems),
         counts=counts,
         clusters=tuple(_in_region(region, _row(region, status)) for region, status in statuses),
@@ -224,7 +227,9 @@ def _unfinished(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
     )
 
 
-def _summary(counts: Mapping[str, int], clusters: int, unread: Sequence[str], errors: Sequence[HsmctlError]) -> str:
+def _summary(
+    counts: Counter[StatusSeverity], clusters: int, unread: Sequence[str], errors: Sequence[HsmctlError]
+) -> str:
     """`1 critical problem, 2 warnings in 3 clusters`, or that there are no problems; then the unreadable regions."""
     nouns = {
         StatusSeverity.CRITICAL: "critical problem",
@@ -247,6 +252,7 @@ def _summary(counts: Mapping[str, int], clusters: int, unread: Sequence[str], er
 
 def _row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
     cluster = status.cluster
+    positions: dict[Hashable, int] = {finding.identity: position for position, finding in enumerate(status.findings)}
     return ClusterStatusRow(
         cluster_id=cluster.cluster_id,
         name=cluster.tags.get("Name"),
@@ -258,7 +264,9 @@ def _row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
         zones={zone: sum(hsm in cluster.active_hsms for hsm in hsms) for zone, hsms in cluster.hsms_by_zone().items()},
         severity=status.severity,
         why=status.findings[0].says,
-        findings=tuple(map(_finding, status.findings)),
+        findings=tuple(
+            replace(_finding(finding), part_of=positions.get(finding.part_of)) for finding in status.findings
+        ),
     )
 
 
@@ -353,31 +361,18 @@ def _problems(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
 
 def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[StatusFindingRow]]:
     """The noteworthy findings of a cluster; each group begins with the one that stands for it."""
-    failed_hsm = next(filter(_is_failed_hsm, cluster.findings), None)
     groups: dict[Hashable, list[StatusFindingRow]] = {}
     for finding in filter(_is_noteworthy, cluster.findings):
-        cause: Hashable = finding
-        if finding.error:
-            cause = finding.error
-        elif failed_hsm and _follows_from_failed_hsm(finding):
-            cause = failed_hsm
-        elif _lacks_metrics(finding):
-            cause = (Cause.NO_METRIC, finding.severity)
-        elif _is_missing_key(finding) and not wide:
-            cause = (finding.severity, finding.hsms, finding.certainty)
+        first = finding if finding.part_of is None else cluster.findings[finding.part_of]
+        cause: Hashable = first
+        if first.error:
+            cause = first.error
+        elif _lacks_metrics(first):
+            cause = (Cause.NO_METRIC, first.severity)
+        elif _is_missing_key(first) and not wide:
+            cause = (first.severity, first.hsms, first.certainty)
         groups.setdefault(cause, []).append(finding)
-    return [sorted(group, key=lambda finding: finding is not failed_hsm) for group in groups.values()]
-
-
-def _is_failed_hsm(finding: StatusFindingRow) -> bool:
-    is_critical = finding.severity == StatusSeverity.CRITICAL
-    return is_critical and finding.topic == StatusTopic.HSM and finding.cause in (Cause.STATE, Cause.UNHEALTHY)
-
-
-def _follows_from_failed_hsm(finding: StatusFindingRow) -> bool:
-    if finding.topic == StatusTopic.STATE:
-        return finding.brief == ClusterState.DEGRADED
-    return finding.cause == Cause.TOO_FEW and finding.topic != StatusTopic.USERS
+    return [sorted(group, key=lambda finding: finding.part_of is not None) for group in groups.values()]
 
 
 def _lacks_metrics(finding: StatusFindingRow) -> bool:
@@ -399,9 +394,10 @@ def _problem(findings: Sequence[StatusFindingRow], page: Page) -> ProblemText:
         if subjects:
             says = f"{', '.join(subjects)} and {last} are unknown: {first.error}"
     elif _is_missing_key(first):
-        notes.append(further_keys_note([other.about or "" for other in others]))
+        notes.append(further_keys_note([other.about or "" for other in others if other.part_of is None]))
+        notes += dict.fromkeys(f"Also, {other.says}." for other in others if other.part_of is not None)
     else:
-        notes += (f"Also, {other.says}." for other in others if other.says != first.says)
+        notes += dict.fromkeys(f"Also, {other.says}." for other in others if other.says != first.says)
     if page.wide:
         notes += all_notes(first.evidence, first.effect, first.caution, first.next_steps)
     elif first.at and not first.hsms:  # stored evidence may be about an HSM that was removed since

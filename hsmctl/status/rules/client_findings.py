@@ -38,8 +38,11 @@ def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
             grade=Grade.INFERRED,
         )
         if cause := reach.causes.get(client):
-            says += f": {cause.sentence.removesuffix('.')} ({cause.code})"
-            finding = replace(finding, says=says, code=cause.code)
+            summary = f"{says}: {cause.sentence.removesuffix('.')}"
+            blocked_by = (cause.code, cause.fix_at)
+            finding = replace(
+                finding, says=f"{summary} ({cause.code})", summary=summary, code=cause.code, blocked_by=blocked_by
+            )
         show_links = Fix(command=Command("net links", cluster=cluster_id, options={"--client": client}))
         if verdict is NetVerdict.DEGRADED and finding.code in LINK_FAULTS:
             yield replace(finding, cause=Cause.LINK_DOWN, fix=show_links)

@@ -17,6 +17,9 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 def with_cluster(facts: Facts, cluster: Cluster) -> Facts:
     """The facts with a newer description of the cluster. An HSM that has joined since cannot have metrics in them."""
     joined_ids = {hsm.hsm_id for hsm in cluster.active_hsms} - {hsm.hsm_id for hsm in facts.cluster.active_hsms}
+    gone_ids = {hsm.hsm_id for hsm in facts.cluster.hsms} - {hsm.hsm_id for hsm in cluster.hsms}
+    if isinstance(facts.reach, Ok) and any(map(gone_ids.intersection, facts.reach.value.blocked.values())):
+        facts = replace(facts, reach=None)  # the path to an HSM ends before AWS says that it is gone
     return replace(facts, cluster=cluster, new_hsms=facts.new_hsms | joined_ids)
 
 

@@ -17,6 +17,7 @@ from hsmctl.base.scale import Level, Scale
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, NextStep
+    from hsmctl.sync.rules.repair_list import Repair
 
 
 class StatusSeverity(Scale):
@@ -131,6 +132,8 @@ class Problem:
     """In two or three words."""
     says: str
     """In a sentence that names the thing and its cause."""
+    summary: str = ""
+    """For a list of problems, if that needs other words: no codes, and the parts in brief."""
     about: str = ""
     """The HSM, key, user, client, key store, certificate or limit it is about; empty for the cluster itself."""
     part: Hashable = None
@@ -144,6 +147,8 @@ class Problem:
     """The client that it affects."""
     cut_off_hsms: tuple[str, ...] = ()
     """The HSMs to which the client's path is blocked. They are in order themselves."""
+    blocked_by: Hashable = ()
+    """What blocks that path; the same for all clients that one resource blocks in one way."""
     grade: Grade | None = Grade.REPORTED
     """How it is known; None if the problem is that something is unknown."""
     at: datetime | None = None
@@ -154,6 +159,12 @@ class Problem:
     """What an operator may decide to do, such as buying an HSM."""
     steps: tuple[NextStep, ...] = ()
     """If its repair takes several steps: those that are done, due and to come."""
+    repair: Repair | None = None
+    """These steps as a numbered list."""
+    parts: tuple[Problem, ...] = ()
+    """The problems that follow from it or from its repair."""
+    part_of: ProblemIdentity | None = None
+    """The problem that it follows from. It is then neither listed nor counted by itself."""
     code: str = ""
     """The code of a finding of `net explain`, such as CROSS_ACCOUNT_OPAQUE."""
     time: datetime | None = None
@@ -182,11 +193,6 @@ class Problem:
         """Whether its sign is also that of this HSM: it names the HSM, or no HSM could be read."""
         hides_every_hsm = self.topic is StatusTopic.HSM and self.cause is Cause.UNREAD
         return hides_every_hsm or hsm_id in self.hsms
-
-    def may_explain(self, symptom: Problem) -> bool:
-        """Whether it is a blocked path, and the other problem a check of its cluster that could not connect."""
-        is_same_cluster = self.identity.cluster == symptom.identity.cluster
-        return is_same_cluster and bool(self.cut_off_hsms) and symptom.cause is Cause.NOT_CONNECTED
 
     @property
     def next_step(self) -> Fix:

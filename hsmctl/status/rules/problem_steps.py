@@ -8,6 +8,7 @@ from dataclasses import replace
 from hsmctl.base.fix import NO_FIX
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
+from hsmctl.sync.rules.evidence.observed import MOST_DETAILED
 from hsmctl.sync.rules.next_steps import (
     Steps,
     add_hsm_steps,
@@ -17,19 +18,21 @@ from hsmctl.sync.rules.next_steps import (
     moving_hsm_step,
     with_next_steps,
 )
+from hsmctl.sync.rules.repair_list import Repair, listed_steps, repair_of_finding, repair_of_hsm
 from hsmctl.sync.rules.situation import Situation
 
 
 def add_steps(problems: Sequence[Problem], situation: Situation) -> list[Problem]:
     """The problems with their steps. That of a hold depends on the others."""
     findings = iter(with_next_steps([problem.details for problem in problems if problem.details], situation))
-    advised = []
+    advised: list[Problem] = []
     for problem in problems:
         if problem.details:
             finding = next(findings)
-            advised.append(_with_steps(replace(problem, details=finding), finding.steps))
+            repair = repair_of_finding(finding, situation) if len(advised) < MOST_DETAILED else None
+            advised.append(_with_steps(replace(problem, details=finding), finding.steps, repair))
         else:
-            advised.append(_with_steps(problem, _hsm_steps(problem, situation)))
+            advised.append(_with_hsm_steps(problem, situation))
     key_steps = [problem.steps for problem in advised if _needs_hold(problem)]
     return [
         _with_steps(problem, (hold_step(situation, key_steps),)) if problem.cause is Cause.HELD else problem
@@ -41,14 +44,20 @@ def _needs_hold(problem: Problem) -> bool:
     return problem.topic is StatusTopic.KEYS and problem.severity is not StatusSeverity.OK
 
 
-def _hsm_steps(problem: Problem, situation: Situation) -> Steps:
-    """While an HSM has failed, a plain `hsm add` or `cluster scale` is refused: too few HSMs need its replacement."""
+def _with_hsm_steps(problem: Problem, situation: Situation) -> Problem:
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == problem.about), None)
-    if hsm and problem.topic is StatusTopic.HSM:
-        if hsm in situation.failed_hsms:
-            return failed_hsm_steps(hsm, situation)
-        if problem.severity is StatusSeverity.PENDING and not hsm.state.settled:
-            return (moving_hsm_step(hsm, situation),)
+    if hsm is None or problem.topic is not StatusTopic.HSM:
+        return _with_steps(problem, _cluster_steps(problem, situation))
+    steps: Steps = ()
+    if hsm in situation.failed_hsms:
+        steps = failed_hsm_steps(hsm, situation)
+    elif problem.severity is StatusSeverity.PENDING and not hsm.state.settled:
+        steps = (moving_hsm_step(hsm, situation),)
+    return _with_steps(problem, steps, repair_of_hsm(hsm, steps, situation))
+
+
+def _cluster_steps(problem: Problem, situation: Situation) -> Steps:
+    """While an HSM has failed, a plain `hsm add` or `cluster scale` is refused: too few HSMs need its replacement."""
     if problem.cause is Cause.TOO_FEW and problem.topic is not StatusTopic.ZONES:
         return changing_cluster_steps(situation) or add_hsm_steps(situation)
     is_degraded = problem.topic is StatusTopic.STATE and problem.cause is Cause.STATE and situation.failed_hsms
@@ -57,7 +66,7 @@ def _hsm_steps(problem: Problem, situation: Situation) -> Steps:
     return ()
 
 
-def _with_steps(problem: Problem, steps: Sequence[NextStep]) -> Problem:
+def _with_steps(problem: Problem, steps: Sequence[NextStep], repair: Repair | None = None) -> Problem:
     """A step of a replacement is only a suggestion, because scripts may run a fix."""
     if not steps:
         return problem
@@ -65,6 +74,7 @@ def _with_steps(problem: Problem, steps: Sequence[NextStep]) -> Problem:
     return replace(
         problem,
         steps=tuple(steps),
+        repair=repair or listed_steps(steps),
         fix=next((step.fix for step in due_steps if step.action is not StepAction.REPLACE), NO_FIX),
         suggestion=next((step.fix for step in due_steps if step.action is StepAction.REPLACE), NO_FIX),
     )

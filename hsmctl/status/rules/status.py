@@ -18,6 +18,7 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.state.rules.observation import Memory, Method, Topic
+from hsmctl.status.rules.causes import with_parts
 from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach
 from hsmctl.status.rules.cluster_findings import (
     continue_as_begun,
@@ -93,7 +94,7 @@ def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> Cl
     )
     return ClusterStatus(
         cluster=facts.cluster,
-        findings=ranked(replace(finding, cluster=facts.cluster) for finding in findings),
+        findings=with_parts(ranked(replace(finding, cluster=facts.cluster) for finding in findings), facts),
         errors=_errors(facts),
         not_asked=_not_asked(facts),
         hsm_counts=_hsm_counts(facts),

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import brief
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, NextStep
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, NextStep, StepAction
 
 _MOST_NAMED = 10
 """The most further keys that a problem names."""
@@ -14,7 +15,11 @@ _MOST_NAMED = 10
 
 def current_steps(steps: Sequence[NextStep]) -> tuple[Fix, ...]:
     """What can be done now; several steps are a choice."""
-    return tuple(Fix(command=step.command, says=step.sentence) for step in steps if step.due)
+    due_steps = [step for step in steps if step.due]
+    fixes = [Fix(command=step.command, says=step.sentence) for step in due_steps]
+    if len(fixes) > 1 and due_steps[0].action is StepAction.EVIDENCE:
+        fixes[1] = replace(fixes[1], says=f"Or {fixes[1].says[:1].lower()}{fixes[1].says[1:]}")
+    return tuple(fixes)
 
 
 def short_notes(clues: Sequence[Clue], effect: str | None, caution: str | None) -> Iterator[str]:

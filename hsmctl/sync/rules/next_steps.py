@@ -144,7 +144,9 @@ class _MissingKey:
         hold = _hold(self._finding, situation)
         wait = self._wait()
         if changing := changing_cluster_steps(situation):
-            return _in_order(hold, *changing)
+            leaving_ids = {hsm.hsm_id for hsm in situation.cluster.hsms if hsm.state is HsmState.DELETE_IN_PROGRESS}
+            is_too_late = bool(leaving_ids.intersection(self._faulty))
+            return _in_order(replace(hold, done=hold.done or is_too_late), *changing)
         verify = _read_each_hsm(situation, "Check that the new HSM has the key")
         if not self._is_listed:
             verify = _check(situation, "After 15 minutes, check that the new HSM is not behind")
@@ -155,7 +157,7 @@ class _MissingKey:
             return _in_order(hold, wait, _support(situation, why))
         if not self._faulty:
             return self._unlocated(hold, wait)
-        add = _add(situation, self._faulty, "Or replace", "AWS does not prescribe this.")
+        add = _add(situation, self._faulty, "AWS does not prescribe this.")
         removal = _removal(situation, self._faulty, "it lacks a key")
         if self._has_replacement():
             return self._after_purchase(hold, (wait, replace(add, done=True)), verify, removal)
@@ -172,7 +174,7 @@ class _MissingKey:
         situation = self._situation
         if obstacle := self._obstacle():
             return _in_order(hold, wait, _support(situation, obstacle))
-        read = _read_each_hsm(situation, "Or read each HSM")
+        read = _read_each_hsm(situation, "Read each HSM")
         read = replace(read, says="The one that lacks the key can then be replaced.")
         return _with_choice(hold, wait, _support(situation), read)
 
@@ -286,16 +288,15 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
             return _in_order(_support(situation, f"{hsm.hsm_id} could not be created, and the hold keeps it there."))
         remove = Command("hsm remove", hsm.hsm_id, cluster=situation.cluster.cluster_id)
         return _in_order(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", remove))
-    add = _add(situation, leaving, "Replace", "AWS may also replace it by itself.")
+    add = _add(situation, leaving, "AWS may also replace it by itself.")
     remaining = situation.remaining(leaving)
     remaining_ids = {other.hsm_id for other in remaining}
-    bought_ids = {purchase.hsm_id for purchase in situation.actions.purchases if _replaces(purchase, hsm, situation)}
+    bought_ids = replacements(hsm, situation)
     is_replaced = len(remaining) >= 2 and bool(bought_ids & remaining_ids)
     add = replace(add, done=is_replaced or situation.has_spare(leaving))
     if bought_ids and not add.done:
         return _in_order(_support(situation, _ONE_IS_ENOUGH))
-    checks = (look for look in situation.observations if look.verdict and situation.now - look.at <= RECENT)
-    is_checked = add.done and any(remaining_ids <= {*look.scope.hsms} for look in checks)
+    is_checked = add.done and situation.were_checked(remaining)
     check = replace(_check(situation, "Check the keys of the other HSMs"), done=is_checked)
     keys_at_risk = [risk for risk in situation.copies_at_risk(leaving) if risk.finding.subject.topic is Topic.KEYS]
     if keys_at_risk or situation.counts_most_keys(leaving):
@@ -303,6 +304,11 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
         return _in_order(add, check, _support(situation, why))
     release, *removal = _removal(situation, leaving, "it has failed")
     return _in_order(add, check, *([release] if situation.hold else []), *removal)
+
+
+def replacements(failed: Hsm, situation: Situation) -> set[str]:
+    """The ids of the HSMs that were ordered for one that had failed."""
+    return {purchase.hsm_id for purchase in situation.actions.purchases if _replaces(purchase, failed, situation)}
 
 
 def _replaces(purchase: Purchase, failed: Hsm, situation: Situation) -> bool:
@@ -367,7 +373,7 @@ def _support(situation: Situation, why: str = "") -> NextStep:
     return NextStep(StepAction.EVIDENCE, "Ask AWS Support", says, command)
 
 
-def _add(situation: Situation, faulty: Collection[str], verb: str, caveat: str) -> NextStep:
+def _add(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep:
     zones = tuple(hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in faulty)
     names = some_hsms(tuple(faulty))
     options: dict[str, OptionValue] = {
@@ -379,8 +385,18 @@ def _add(situation: Situation, faulty: Collection[str], verb: str, caveat: str) 
     if situation.price_per_hour is not None:
         cost = f"It costs {len(zones) * situation.price_per_hour:.2f} USD more per hour until you remove the old."
     command = Command("hsm add", cluster=situation.cluster.cluster_id, options=options)
-    title = f"{verb} {names}: first add {counted(len(zones), 'HSM')}"
-    return NextStep(StepAction.REPLACE, title, f"{caveat} {cost}", command)
+    return NextStep(
+        StepAction.REPLACE, addition_title(zones), f"The new HSM replaces {names}. {caveat} {cost}", command
+    )
+
+
+def addition_title(zones: Sequence[str]) -> str:
+    """The title of the step that adds an HSM in each of these AZs."""
+    if len(zones) > 1:
+        return f"Add {counted(len(zones), 'HSM')}"
+    if zones:
+        return f"Add an HSM in {zones[0]}"
+    return "Add an HSM"
 
 
 def _removal(situation: Situation, faulty: Sequence[str], reason: str) -> Steps:

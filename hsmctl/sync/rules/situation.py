@@ -50,11 +50,13 @@ class EarlierActions:
     purchases: tuple[Purchase, ...] = ()
     is_hold_for_keys: bool = False
     """Whether the last hold was set while keys were known to differ."""
+    held_at: datetime | None = None
+    """When it was set."""
 
 
 def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[Operation]) -> dict[str, EarlierActions]:
     """What was done, by cluster id, according to the journal's records and the operations in them."""
-    holds = {record.get("cluster", ""): record.get("for_keys") for record in records if record["kind"] == HOLD_SET}
+    holds = {record.get("cluster", ""): record for record in records if record["kind"] == HOLD_SET}
     purchases: dict[str, list[Purchase]] = {}
     for operation in operations:
         for record in operation.steps:
@@ -69,10 +71,18 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
                 purchases.setdefault(operation.target, []).append(purchase)
     return {
         cluster_id: EarlierActions(
-            purchases=tuple(purchases.get(cluster_id, ())), is_hold_for_keys=bool(holds.get(cluster_id))
+            purchases=tuple(purchases.get(cluster_id, ())),
+            is_hold_for_keys=bool(holds.get(cluster_id, {}).get("for_keys")),
+            held_at=_time_of(holds.get(cluster_id, {})),
         )
         for cluster_id in {*holds, *purchases}
     }
+
+
+def _time_of(record: Mapping[str, Any]) -> datetime | None:
+    if "at" in record:
+        return datetime.fromisoformat(str(record["at"]))
+    return None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -122,6 +132,12 @@ class Situation:
         hsm_ids = {hsm.hsm_id for hsm in self.cluster.active_hsms}
         readings = (look for look in self.observations if look.scope.method is Method.READING and look.at >= moment)
         return any(self._is_recent(look) and hsm_ids <= {*look.scope.hsms} for look in readings)
+
+    def were_checked(self, hsms: Sequence[Hsm]) -> bool:
+        """Whether a recent sync check has covered all of these HSMs."""
+        hsm_ids = {hsm.hsm_id for hsm in hsms}
+        checks = (look for look in self.observations if look.verdict and self._is_recent(look))
+        return any(hsm_ids <= {*look.scope.hsms} for look in checks)
 
     def remaining(self, leaving: Collection[str]) -> list[Hsm]:
         """The other HSMs that work."""

@@ -228,7 +228,7 @@ def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             NextStep(
                 StepAction.REPAIR, "Require client certificates", "", Command("mtls enforce", cluster=SAME_CLUSTER)
             ),
-            NextStep(StepAction.REPAIR, "Or require none", "", Command("mtls release", cluster=SAME_CLUSTER)),
+            NextStep(StepAction.REPAIR, "Stop requiring them", "", Command("mtls release", cluster=SAME_CLUSTER)),
         )
         yield CoverageFinding(
             kind, "enforcement", says, EvidenceSeverity.DRIFT, EvidenceLevel.LOGIN, repair=repair, steps=steps

@@ -11,7 +11,7 @@ from datetime import datetime
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.text_format import counted, user_names
+from hsmctl.base.text_format import counted, counted_of, user_names
 from hsmctl.cluster.rules.count_gaps import gap_series
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
 from hsmctl.state.rules.observation import Observation
@@ -193,6 +193,7 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
     everywhere = "on every connected HSM"
     if evidence.reaches_all:
         everywhere = "on every HSM"
+    scope = evidence.key_scope
     parts = {EvidenceKind.KEY: evidence.keys, EvidenceKind.USER: evidence.users, EvidenceKind.ANCHOR: evidence.anchors}
     for kind, part in parts.items():
         wrong = sum(
@@ -201,14 +202,14 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
         if part is None:
             yield ComparedItem(f"{kind.capitalize()}s", "not checked", checked=False, kind=kind)
         elif len(part) > wrong:
-            noun = f"other {kind}" if wrong else kind
-            yield ComparedItem(counted(len(part) - wrong, noun), everywhere, checked=True, kind=kind)
+            unlisted = scope.unseen_keys if scope and kind is EvidenceKind.KEY else None
+            total = len(part) + (unlisted or 0) if wrong or unlisted else None
+            yield ComparedItem(counted_of(len(part) - wrong, total, kind), everywhere, checked=True, kind=kind)
     if not any(problem.kind is EvidenceKind.QUORUM for problem in problems):
         if evidence.values is None:
             yield ComparedItem("Quorum settings", "not checked", checked=False, kind=EvidenceKind.QUORUM)
         else:
             yield ComparedItem("Quorum settings", "match", checked=True, kind=EvidenceKind.QUORUM)
-    scope = evidence.key_scope
     if scope and (scope.unseen_keys or not scope.complete):
         item = counted(scope.unseen_keys, "key") if scope.unseen_keys else "Other keys"
         result = f"of {user_names(scope.unlisted_users)}, not listed" if scope.unlisted else "only counted"

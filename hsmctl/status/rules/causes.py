@@ -1,0 +1,129 @@
+"""One cause is one problem: what follows from it, or from its repair, is a part of it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from datetime import datetime
+
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.text_format import some
+from hsmctl.state.rules.observation import RECENT
+from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, ranked
+from hsmctl.status.rules.sync_findings import LAST_CHECK
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
+
+_OF_CHANGING_HSMS = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
+
+
+def with_parts(problems: Sequence[Problem], facts: Facts) -> tuple[Problem, ...]:
+    """The ranked problems; each names the one that it is a part of, which is never less severe."""
+    causes = [problem for problem in problems if problem.cut_off_hsms or (problem.repair and problem.repair.title)]
+    causes += [problem for problem in problems if problem.cause is Cause.NO_METRIC]
+    cause_of: dict[int, Problem] = {}
+    for position, cause in enumerate(causes):
+        if id(cause) in cause_of:
+            continue
+        earlier_ids = {id(earlier) for earlier in causes[: position + 1]}
+        for problem in problems:
+            is_free = id(problem) not in earlier_ids and id(problem) not in cause_of
+            if is_free and problem.severity.rank >= cause.severity.rank and _follows(problem, cause, facts):
+                cause_of[id(problem)] = cause
+    joined = []
+    for problem in problems:
+        if id(problem) in cause_of:
+            joined.append(replace(problem, part_of=cause_of[id(problem)].identity))
+        else:
+            parts = tuple(part for part in problems if cause_of.get(id(part)) is problem)
+            joined.append(_with_own_parts(problem, parts))
+    return tuple(joined)
+
+
+def _with_own_parts(problem: Problem, parts: tuple[Problem, ...]) -> Problem:
+    if not parts:
+        return problem
+    problem = replace(problem, parts=parts)
+    if others := [part.client for part in parts if part.cut_off_hsms]:
+        return replace(problem, summary=f"{problem.summary}. The same blocks {some(others)}")
+    return problem
+
+
+def _follows(problem: Problem, cause: Problem, facts: Facts) -> bool:
+    if problem.severity is StatusSeverity.OK:
+        return False
+    if cause.cut_off_hsms:
+        has_same_block = (
+            bool(problem.cut_off_hsms) and cause.blocked_by != () and problem.blocked_by == cause.blocked_by
+        )
+        return has_same_block or _is_check_cut_off(problem, cause, facts)
+    if cause.cause is Cause.NO_METRIC:
+        return problem.cause is Cause.NO_METRIC and problem.says == cause.says
+    if problem.severity is StatusSeverity.PENDING and problem.cause in _OF_CHANGING_HSMS:
+        return problem.topic is not StatusTopic.KMS
+    if problem.details and problem.details.kind is EvidenceKind.CONNECTION and _is_changing(facts):
+        return problem.cause is Cause.NOT_SEEN
+    if cause.topic is StatusTopic.HSM:
+        return _follows_from_failed_hsm(problem, cause)
+    return _is_hold_for(problem, cause, facts)
+
+
+def _is_check_cut_off(problem: Problem, blocked: Problem, facts: Facts) -> bool:
+    """Whether a check could not connect through a host, and no host is known to have an open path."""
+    if problem.cause is not Cause.NOT_CONNECTED:
+        return False
+    if problem.client in facts.clients:
+        return problem.client == blocked.client
+    return len(blocked.cut_off_hsms) >= len(facts.cluster.active_hsms)
+
+
+def _is_changing(facts: Facts) -> bool:
+    return not all(hsm.state.settled for hsm in facts.cluster.hsms)
+
+
+def _follows_from_failed_hsm(problem: Problem, failed: Problem) -> bool:
+    if problem.topic is StatusTopic.STATE:
+        return problem.cluster is not None and problem.cluster.state is ClusterState.DEGRADED
+    if problem.cause is Cause.TOO_FEW:
+        return problem.topic is not StatusTopic.USERS
+    if problem.severity is not StatusSeverity.UNKNOWN:
+        return False
+    has_same_step = problem.repair and failed.repair and problem.repair.due.command == failed.repair.due.command
+    is_about_it = problem.about == failed.about or problem.hsms == failed.hsms
+    is_unfinished_check = problem.about == LAST_CHECK and problem.cause is not Cause.LOGIN_REFUSED
+    return is_about_it or is_unfinished_check or (problem.cause is Cause.NOT_CONNECTED and bool(has_same_step))
+
+
+def _is_hold_for(problem: Problem, key: Problem, facts: Facts) -> bool:
+    if problem.cause is not Cause.HELD:
+        return False
+    since = key.details.since if key.details else None
+    return facts.actions.is_hold_for_keys or bool(since and problem.at and problem.at >= since)
+
+
+def during_repairs(problems: Iterable[Problem], running_verbs: Sequence[str], now: datetime) -> tuple[Problem, ...]:
+    """The problems for somebody who watches a repair: one that lacks only its last check is in progress."""
+    shown = [_during_repair(problem, running_verbs, now) for problem in problems]
+    for cause in shown:
+        repair = cause.repair
+        if repair and repair.title and (repair.is_running or repair.awaits_last_check):
+            return ranked(_as_part(problem, cause) for problem in shown)
+    return ranked(shown)
+
+
+def _as_part(problem: Problem, cause: Problem) -> Problem:
+    """A client learns of a new HSM after it has joined, and loses an old one before AWS says that it is gone."""
+    is_outdated = problem.cause is Cause.CLIENT_SETUP and problem.severity is StatusSeverity.WARNING
+    if is_outdated or (problem.cut_off_hsms and {*problem.cut_off_hsms} <= {*cause.hsms}):
+        return replace(problem, part_of=cause.identity)
+    return problem
+
+
+def _during_repair(problem: Problem, running_verbs: Sequence[str], now: datetime) -> Problem:
+    repair = problem.repair
+    if repair and repair.is_done_by(*running_verbs):
+        problem = replace(problem, repair=replace(repair, is_running=True))
+    if repair and repair.awaits_last_check and now - (problem.at or now) <= RECENT:
+        summary = f"{repair.title}: the HSM is replaced, but not yet checked"
+        return replace(problem, severity=StatusSeverity.PENDING, brief="last check is due", summary=summary)
+    return problem

@@ -1,0 +1,230 @@
+"""A repair as one numbered list, which keeps its rows from the alarm to the end.
+
+`next_steps.py` decides which step is due; here it gets its row. A row is ticked only if its own words are true, so one
+before the current row may have no tick: it was left out, or was not needed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from hsmctl.aws.cluster import Hsm, HsmState
+from hsmctl.base.command import Command
+from hsmctl.base.text_format import brief
+from hsmctl.cluster.rules.count_gaps import SETTLED
+from hsmctl.state.rules.open_problems import Standing
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    LASTING_GAP,
+    Certainty,
+    CoverageFinding,
+    EvidenceKind,
+    NextStep,
+    StepAction,
+    due_step,
+    some_hsms,
+)
+from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
+from hsmctl.sync.rules.next_steps import addition_title, replacements
+from hsmctl.sync.rules.situation import Situation
+
+_HOLD, _WAIT, _FIND, _ADD, _VERIFY, _RELEASE, _REMOVE, _CHECK = range(8)
+"""The rows for a missing key."""
+_ROWS_BY_VERB = {"sync hold set": _HOLD, "hsm add": _ADD, "sync hold release": _RELEASE, "hsm remove": _REMOVE}
+
+
+class RepairRow(NamedTuple):
+    """One row of the list."""
+
+    title: str
+    is_done: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Repair:
+    """The rows of a repair, and what can be done now."""
+
+    title: str = ""
+    """Empty unless it replaces an HSM."""
+    rows: tuple[RepairRow, ...]
+    current: int
+    """The position of the row whose turn it is."""
+    due: NextStep
+    """It has the title of that row, unless something else must happen first or instead."""
+    alternatives: tuple[NextStep, ...] = ()
+    is_running: bool = False
+
+    @property
+    def progress(self) -> str:
+        """`step 4 of 8`; empty if there is only one."""
+        if len(self.rows) > 1:
+            return f"step {self.current + 1} of {len(self.rows)}"
+        return ""
+
+    @property
+    def awaits_last_check(self) -> bool:
+        """Whether the HSM is replaced, and only the check of the result is left."""
+        return bool(self.title) and self.current == _CHECK
+
+    def is_done_by(self, *verbs: str) -> bool:
+        """Whether the command of the step that is due begins with one of these."""
+        return _verb(self.due).startswith(verbs)
+
+
+def listed_steps(steps: Sequence[NextStep]) -> Repair | None:
+    """Any steps, a row each; of a choice, only the side that is offered. None if no step is due."""
+    due = due_step(steps)
+    if due is None:
+        return None
+    alternatives = tuple(step for step in steps if step.due and step is not due)
+    own_steps = [step for step in steps if step not in alternatives]
+    rows = tuple(RepairRow(step.title or "Next step", step.done) for step in own_steps)
+    return Repair(rows=rows, current=own_steps.index(due), due=due, alternatives=alternatives)
+
+
+def repair_of_finding(finding: CoverageFinding, situation: Situation) -> Repair | None:
+    """The repair of a finding that has its steps."""
+    repair = listed_steps(finding.steps)
+    if repair is None:
+        return None
+    for hsm in situation.cluster.hsms:
+        if finding.kind is EvidenceKind.HSM and hsm.hsm_id == finding.name:
+            return repair_of_hsm(hsm, finding.steps, situation)
+    is_missing = finding.kind is EvidenceKind.KEY and finding.cause in (MISSING, LOST)
+    is_behind = finding.name == KEY_METRIC and finding.cause == LASTING_GAP
+    if (is_missing or is_behind) and not situation.failed_hsms:
+        return _MissingKeyRows(finding, situation, repair).repair()
+    return repair
+
+
+def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> Repair | None:
+    """The repair of an HSM that has failed, or that is being deleted after it was replaced."""
+    repair = listed_steps(steps)
+    bought_ids = replacements(hsm, situation)
+    is_leaving = hsm.state is HsmState.DELETE_IN_PROGRESS and bool(bought_ids)
+    if repair is None or hsm.creation_failed or not (hsm in situation.failed_hsms or is_leaving):
+        return repair
+    is_added = any(other.hsm_id in bought_ids for other in situation.remaining((hsm.hsm_id,)))
+    is_checked = situation.were_checked(situation.remaining((hsm.hsm_id,)))
+    is_waiting_for_hsm = repair.is_done_by("hsm add", "hsm wait") and not (is_leaving or is_added)
+    if is_waiting_for_hsm or (bought_ids and not is_added):
+        current = 0
+    elif is_checked or is_leaving:
+        current = 2
+    else:
+        current = 1
+    rows = (
+        RepairRow(addition_title((hsm.zone,)), is_added),
+        RepairRow("Check the keys of the other HSMs", is_checked and current == 2),
+        RepairRow(f"Remove {hsm.hsm_id}", is_done=False),
+    )
+    is_running = is_leaving or (current == 0 and _is_adding(situation))
+    return replace(repair, title=f"Repair of {hsm.hsm_id}", rows=rows, current=current, is_running=is_running)
+
+
+class _MissingKeyRows:
+    """The rows for a key that an HSM lacks."""
+
+    def __init__(self, finding: CoverageFinding, situation: Situation, steps: Repair) -> None:
+        self._finding = finding
+        self._situation = situation
+        self._steps = steps
+        self._since = finding.since or situation.now
+        hsms = situation.cluster.hsms
+        bought_ids = {purchase.hsm_id for purchase in situation.actions.purchases if purchase.began >= self._since}
+        first_ids = {*finding.first_hsms} or {hsm.hsm_id for hsm in hsms} - bought_ids
+        self._joined = [hsm for hsm in hsms if hsm.hsm_id not in first_ids]
+        self._removed_ids = next(
+            (
+                problem.finding.hsms
+                for problem in situation.problems
+                if problem.standing is Standing.HSM_GONE and problem.finding.name == finding.name
+            ),
+            (),
+        )
+        self._faulty_ids = tuple(hsm_id for hsm_id in finding.hsms if hsm_id in first_ids) or self._removed_ids
+
+    def repair(self) -> Repair:
+        """The list; only the plain steps if the keys must be checked before anything else can be said."""
+        steps = self._steps
+        is_replaced = bool(self._joined and self._removed_ids) and not self._finding.hsms
+        if not is_replaced and self._finding.steps[0].action is not StepAction.HOLD:
+            return steps
+        current = _CHECK if is_replaced else self._current()
+        rows = tuple(
+            RepairRow(title, is_done and position != current)
+            for position, (title, is_done) in enumerate(self._rows(current))
+        )
+        due = steps.due
+        if due.action not in (StepAction.WAIT, StepAction.EVIDENCE) and current != _WAIT:
+            due = replace(due, title=rows[current].title)
+        name = "the key counts" if self._finding.name == KEY_METRIC else brief(self._finding.name)
+        is_running = steps.is_done_by("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
+        return replace(steps, title=f"Repair of {name}", rows=rows, current=current, due=due, is_running=is_running)
+
+    def _current(self) -> int:
+        steps = self._steps
+        if (position := _ROWS_BY_VERB.get(_verb(steps.due))) is not None:
+            return position
+        states = {hsm.hsm_id: hsm.state for hsm in self._situation.cluster.hsms}
+        if any(states.get(hsm_id) is HsmState.DELETE_IN_PROGRESS for hsm_id in self._faulty_ids):
+            return _REMOVE
+        if _is_adding(self._situation):
+            return _ADD
+        if not self._has_waited():
+            return _WAIT if not self._joined else _VERIFY
+        if not self._is_located():
+            return _FIND
+        return _VERIFY if self._joined else _ADD
+
+    def _rows(self, current: int) -> list[tuple[str, bool]]:
+        situation = self._situation
+        held_at = situation.actions.held_at
+        was_held = situation.hold is not None or (held_at is not None and held_at >= self._since)
+        faulty = some_hsms(self._faulty_ids)
+        is_located = self._is_located()
+        find = "Find the faulty HSM"
+        if is_located and self._finding.certainty in (Certainty.PROBABLE, Certainty.CANDIDATES):
+            find += f": probably {faulty}"
+        elif is_located:
+            find += f": {faulty}"
+        zones = [hsm.zone for hsm in self._joined]
+        if is_located and not zones:
+            zones = [hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in self._faulty_ids]
+        is_added = bool(self._joined) and all(hsm.state is HsmState.ACTIVE for hsm in self._joined)
+        return [
+            ("Block deletions", was_held),
+            ("Wait 15 minutes for AWS to copy the key", self._has_waited()),
+            (find, is_located),
+            (addition_title(zones), is_added),
+            ("Check that the new HSM has the key", is_added and current > _VERIFY and self._was_verified(current)),
+            ("Release the hold", was_held and situation.hold is None and current > _RELEASE),
+            (f"Remove {faulty if is_located else 'the faulty HSM'}", current == _CHECK),
+            ("Check the cluster", False),
+        ]
+
+    def _has_waited(self) -> bool:
+        """Whether the 15 minutes have passed, and a check after them is no longer awaited."""
+        steps = self._finding.steps
+        is_awaited = len(steps) > 1 and _verb(steps[1]) == "sync check" and not steps[1].done
+        return self._situation.now >= self._since + SETTLED and not is_awaited
+
+    def _is_located(self) -> bool:
+        """Whether the HSM is known well enough to be replaced."""
+        is_replaceable = any(_verb(step) == "hsm add" for step in self._finding.steps)
+        return bool(self._faulty_ids) and (is_replaceable or bool(self._joined))
+
+    def _was_verified(self, current: int) -> bool:
+        """A removal is advised only once the key is shown, but an HSM can also go without that advice."""
+        was_advised = current != _CHECK and not self._steps.is_done_by("hsm wait")
+        return was_advised or self._situation.were_checked(self._joined)
+
+
+def _is_adding(situation: Situation) -> bool:
+    return any(hsm.state is HsmState.CREATE_IN_PROGRESS for hsm in situation.cluster.hsms)
+
+
+def _verb(step: NextStep) -> str:
+    return step.command.verb if isinstance(step.command, Command) else ""

@@ -1,0 +1,60 @@
+"""A repair as its numbered list. The rows come first, so that they stay where they are."""
+
+from __future__ import annotations
+
+from hsmctl.screens.widgets.column import apart, wrap_spans
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
+from hsmctl.screens.widgets.tinted import tinted
+from textual.geometry import Size
+
+from hsmctl.base.marks import Mark
+from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
+from hsmctl.sync.rules.repair_list import Repair
+
+RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
+
+
+def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
+    """Show the rows, what must not be done, and the remarks and keys of the current one."""
+    due = repair.due
+    rows = [_row(repair, position, room.width) for position in range(len(repair.rows))]
+    if 0 < room.height < len(rows):
+        rows = [rows[repair.current]]
+    is_own_step = due.title in ("", repair.rows[repair.current].title)
+    notes = [due.says if is_own_step else due.sentence]
+    keys: Spans = ()
+    if due.command and not (is_own_step or repair.is_running):
+        keys += keycap("f", due.title)
+    for other in repair.alternatives:
+        if other.action is StepAction.EVIDENCE:
+            keys += keycap("e", "Ask AWS Support instead")
+        else:
+            notes.append(f"Instead: {' '.join(other.lines)}")
+    if due.command and not repair.is_running:
+        keys += keycap("Y", "Copy command")
+    note_lines = [line for note in notes if note for line in wrap_spans((SPACE, (note, TextRole.MUTED)), room.width)]
+    warning = []
+    if caution:
+        sentences = wrap_spans((SPACE, sign(Mark.ATTENTION), (f" {caution}", TextRole.STRONG)), room.width)
+        warning = tinted(sentences, TextRole.WARN)
+    blocks = [block for block in (rows, warning, note_lines, [(SPACE, *keys)] if keys else []) if block]
+    spaced = [line for block in blocks for line in ((), *block)][1:]
+    if len(spaced) <= room.height:
+        return spaced
+    return [line for block in blocks for line in block]
+
+
+def _row(repair: Repair, position: int, width: int) -> Spans:
+    title, is_done = repair.rows[position]
+    text = f" {position + 1}  {title}" if repair.progress else f" {title}"
+    if position == repair.current:
+        right: Spans = ()
+        if repair.is_running:
+            right = RUNNING
+        elif repair.due.command and repair.due.title in ("", title):
+            right = ((" f ", TextRole.KEYCAP),)
+        return apart((SPACE, ("●", TextRole.HEADING), (text, TextRole.STRONG)), right, width)
+    if is_done:
+        return SPACE, sign(Mark.REPORTED), (text, TextRole.PLAIN)
+    bullet = "–" if position < repair.current else "○"
+    return SPACE, (f"{bullet}{text}", TextRole.MUTED)
