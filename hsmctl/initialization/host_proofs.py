@@ -45,6 +45,10 @@ class Proofs:
         )
         return Proofs(tuple(checks), self.warnings)
 
+    def with_fix(self, fix: str) -> Proofs:
+        """The same findings with one fix for all."""
+        return Proofs(tuple(replace(check, fix=fix) for check in self.preconditions), self.warnings)
+
     def as_warnings(self) -> Proofs:
         """The same findings about something that must not stop the plan."""
         failures = (f"{check.refusal}: {check.why}" for check in self.preconditions if not check.holds)

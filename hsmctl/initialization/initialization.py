@@ -293,19 +293,23 @@ class Initializations(Service):
         return Submission(host=self.use(UpHosts).activating_name(cluster), waived=allow_unreachable or None)
 
     def _plan(self, cluster: Cluster, steps: tuple[Step, ...], proofs: Proofs, allow_unreachable: str) -> Plan:
-        """Another machine may activate the cluster, so here every check of the client host can be waived."""
+        """Another machine may activate the cluster, so every check of the host can be waived, and a taken one warns."""
         (submission,) = (Submission.of(step.inputs) for step in steps if step.action == ClusterAction.INITIALIZE)
+        title = f"initialize {cluster.cluster_id}"
         if submission.host is None:
             warning = "the context has no client host, so it is not known whether the cluster can be activated; "
             proofs = Proofs(warnings=(warning + self.use(UpHosts).new_host_advice(cluster),)) + proofs
         else:
+            host_proofs = self.use(HostProofs).cli(submission.host, cluster).waivable()
+            host_proofs += self.use(HostProofs).network(submission.host, cluster, new_zones(steps), ())
             is_free = self.use(UpHosts).activation_check(submission.host, cluster)
-            proofs = Proofs((is_free,)).waivable() + proofs
-            if is_free.holds or is_free.unknown:  # nobody is advised to admit another cluster's host
-                host_proofs = self.use(HostProofs)
-                proofs += host_proofs.cli(submission.host, cluster).waivable()
-                proofs += host_proofs.network(submission.host, cluster, new_zones(steps), ())
-        title = f"initialize {cluster.cluster_id}"
+            if not is_free.holds:
+                warning = f"{is_free.refusal}: {is_free.why}; " + is_free.fix
+                proofs = Proofs(warnings=(warning,)) + proofs
+            if not is_free.holds and not is_free.unknown:
+                title += ", which no client host of the context could activate"
+                host_proofs = host_proofs.with_fix(is_free.fix).waivable()  # not to admit or change that host
+            proofs += host_proofs
         plan = self.connection.plan("cluster", title, cluster, steps, proofs.preconditions, warnings=proofs.warnings)
         return plan.waiving({ALLOW_UNREACHABLE: allow_unreachable})
 

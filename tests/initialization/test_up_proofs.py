@@ -213,10 +213,9 @@ def test_cluster_init_says_first_that_no_host_is_free_and_its_advice_takes_none(
     name = region.by_hand()
     init = ("cluster", "init", name, "--confirm", name[-6:])
     region.clients.hosts["app1"] = ("10.0.0.5",)
-    refused = region.run(*init)
-    assert "hsmctl: no client host could activate the cluster" in refused.err
-    assert "config set clients.NAME.host HOST" in refused.err
-    assert region.states() == [ClusterState.UNINITIALIZED]
+    plan = region.run(*init, "--dry-run").out
+    assert "which no client host of the context could activate" in plan.splitlines()[0]
+    assert "config set clients.NAME.host HOST" in plan
 
     assert region.run(*init, *WAIVED).code == 0
     region.plane.hsms.down["app1"] = Unreachable("app1", "it serves another cluster")

@@ -10,7 +10,6 @@ from types import SimpleNamespace
 
 from cryptography.hazmat.primitives.asymmetric import ec
 from support import world
-from support.host.memory_clients import MemoryClients
 from support.initialization.certificates import Issuer, csr, root
 from support.initialization.memory_initialization import MemoryInitializations, WordCertificates
 from support.world import CLUSTER, NOW
@@ -21,7 +20,6 @@ from hsmctl.change.operations import Operations, Playbook
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Connection
-from hsmctl.host.rules.client_check import UNCONFIGURED
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.io.ca_choice import lab_authority
 from hsmctl.initialization.io.hardware_identity import HardwareRoots, HardwareVerifier
@@ -151,7 +149,6 @@ class Estate:
             aws=world.FakeAws(self.plane),
             journal=journal,
             initializations=stored,
-            clients=MemoryClients({"app1": (UNCONFIGURED,)}, self.clock.now),
             break_glass="a test" if self.protected else "",
         )
 
