@@ -116,12 +116,14 @@ class FileInputs(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class EntryInputs(Inputs):
-    """The addresses of one cluster in a configuration with several."""
+    """The addresses of one cluster in a configuration that no configure tool can give them to."""
 
     host: str
     path: str
     cluster: str
     addresses: tuple[str, ...]
+    replaces: str | None = None
+    """The id of the cluster whose entry it takes over."""
 
 
 class NothingToFix(Conflict):
@@ -163,6 +165,17 @@ def address_step(host: str, component: Component, cluster_id: str, addresses: Se
     path = _path_on(host, component.path)
     inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses))
     return _step(AccessAction.EDIT_ADDRESSES, f"write {' '.join(addresses)} for {cluster_id} into {path}", inputs)
+
+
+def _switch_step(host: str, component: Component, old_id: str, cluster_id: str, addresses: Sequence[str]) -> Step:
+    """Give an entry another cluster's id and addresses.
+
+    The configure tool's `-a` may keep the old id (UNCONFIRMED), and its `--cluster-id` needs AWS's API on the host.
+    """
+    path = _path_on(host, component.path)
+    inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses), replaces=old_id)
+    says = f"replace {old_id} with {cluster_id} and {' '.join(addresses)} in {path}"
+    return _step(AccessAction.EDIT_ADDRESSES, says, inputs)
 
 
 def set_certificate(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
@@ -362,8 +375,12 @@ class ClientSetups(Service):
             return *findings, self._connection_finding(cluster, state, findings, connect_until)
         return findings
 
-    def plan_configure(self, cluster: Cluster, host: str, pair: CertificatePaths | None = None) -> Plan:
+    def plan_configure(
+        self, cluster: Cluster, host: str, pair: CertificatePaths | None = None, *, may_switch: bool = False
+    ) -> Plan:
         """Plan to write the addresses of the cluster's HSMs, and a client certificate if given, into every component.
+
+        Only with `may_switch` does it take over a component that has another cluster's id.
 
         Raises:
             Conflict: the host has no client, a component is configured for other clusters, or the certificate or its
@@ -372,7 +389,7 @@ class ClientSetups(Service):
         state = self._changeable_state(host)
         if pair:
             pair = pair.on(host)
-        steps = self._configure_steps(cluster, state, pair)
+        steps = self._configure_steps(cluster, state, pair, may_switch=may_switch)
         return self._plan(cluster, state, f"configure the CloudHSM client of {host}", steps, pair)
 
     def plan_set_up(self, cluster: Cluster, host: str, ca: str = "", pair: CertificatePaths | None = None) -> Plan:
@@ -540,21 +557,29 @@ class ClientSetups(Service):
         _check_changeable(state)
         return state
 
-    def _configure_steps(self, cluster: Cluster, state: ClientState, pair: CertificatePaths | None) -> list[Step]:
+    def _configure_steps(
+        self, cluster: Cluster, state: ClientState, pair: CertificatePaths | None, *, may_switch: bool = False
+    ) -> list[Step]:
         """Write the addresses, and a client certificate if given, into every component that has a configure tool."""
         if pair:
             self._check_pair(state.host, pair)
         addresses = _addresses(cluster, state)
         steps: list[Step] = []
-        for component in self._configurable_components(cluster, state):
+        for component in self._configurable_components(cluster, state, may_switch=may_switch):
             if pair and len(_entries(component)) > 1:
                 why = "it is configured for several clusters, so the configure tool does not accept a certificate"
                 raise Conflict(f"{state.host}: {component.path}", why, _ADD_CLUSTER)
-            steps.append(address_step(state.host, component, cluster.cluster_id, addresses[component.name]))
+            own_addresses = addresses[component.name]
+            if old_id := _other_id(component, cluster.cluster_id):
+                steps.append(_switch_step(state.host, component, old_id, cluster.cluster_id, own_addresses))
+            else:
+                steps.append(address_step(state.host, component, cluster.cluster_id, own_addresses))
             steps += set_certificate(state.host, component.name, pair)
         return steps
 
-    def _configurable_components(self, cluster: Cluster, state: ClientState) -> Sequence[Component]:
+    def _configurable_components(
+        self, cluster: Cluster, state: ClientState, *, may_switch: bool = False
+    ) -> Sequence[Component]:
         """The components that can be configured for the cluster.
 
         Raises:
@@ -573,11 +598,15 @@ class ClientSetups(Service):
             if len(configuration.clusters) > 1 and not configuration.of(cluster.cluster_id):
                 why = "it is configured for several clusters, so the configure tool does not accept addresses"
                 raise Conflict(f"{state.host}: {component.path}", why, _ADD_CLUSTER)
-            if component.own_tool and not configuration.of(cluster.cluster_id):
-                other_id = configuration.clusters[0].cluster_id
-                why = f"it is configured for {other_id}, and new addresses would not change that"
-                fix = f"to switch the host, run there: configure-{component.name} --cluster-id {cluster.cluster_id}"
-                raise Conflict(f"{state.host}: {component.path}", why, fix)
+            other_id = _other_id(component, cluster.cluster_id)
+            if component.own_tool and other_id and not may_switch:
+                switch = Command("client configure", state.host, cluster=cluster.cluster_id)
+                fix = "to switch the host and its applications to this cluster: " + switch
+                raise Conflict(
+                    f"{state.host}: {component.path}",
+                    f"it is configured for {other_id}, not for {cluster.cluster_id}",
+                    fix,
+                )
         return [component for component in state.components if component.own_tool]
 
     def _check_pair(self, host: str, pair: CertificatePaths) -> None:
@@ -695,7 +724,7 @@ class ClientSetups(Service):
     def _edit_addresses(self, step: Step, _: StepResults) -> Wait[StepResults]:
         edit = EntryInputs.of(step.inputs)
         yield f"writing {edit.path} on {edit.host}"
-        self.connection.clients.edit_addresses(edit.host, edit.path, edit.cluster, edit.addresses)
+        self.connection.clients.edit_addresses(edit.host, edit.path, edit.cluster, edit.addresses, edit.replaces)
         return {}
 
     def _close_file(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -746,7 +775,10 @@ class ClientSetups(Service):
         entries = [entry for component in state.components for entry in _entries(component, cluster.cluster_id)]
         if sets_addresses and any(entry.tunnel for entry in entries):
             warnings.insert(0, f"{state.host} uses a tunnel now; afterwards it must reach the HSMs directly")
-        if served_ids := [other.cluster_id for other in self._served_instead(cluster, state)]:
+        served_ids = [other.cluster_id for other in self._served_instead(cluster, state)]
+        edits = [EntryInputs.of(step.inputs) for step in steps if step.action == AccessAction.EDIT_ADDRESSES]
+        served_ids += sorted({edit.replaces for edit in edits if edit.replaces} - {*served_ids})
+        if served_ids:
             warnings.insert(0, f"{state.host} serves {some(served_ids)} now; its applications may lose that cluster")
         return Plan(
             title=f"{title} for {cluster.cluster_id}",
@@ -805,6 +837,14 @@ def _entries(component: Component, cluster_id: str | None = None) -> tuple[Confi
     if cluster_id and len(entries) > 1:
         return tuple(entry for entry in entries if entry.cluster_id == cluster_id)
     return entries
+
+
+def _other_id(component: Component, cluster_id: str) -> str:
+    """The id in a configuration for one cluster, unless it is this one's."""
+    entries = _entries(component)
+    if len(entries) == 1 and entries[0].cluster_id != cluster_id:
+        return entries[0].cluster_id
+    return ""
 
 
 def _configured_addresses(component: Component, cluster_id: str | None = None) -> set[str]:

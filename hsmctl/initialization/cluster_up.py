@@ -269,10 +269,6 @@ class ClusterUp(Service):
         if needs_signature(cluster) or any(step.action == UpAction.SET_UP_CLIENT for step in steps):
             advice = self.use(UpHosts).new_host_advice(cluster)
             proofs += Proofs((*change_checks(hosts.main, advice), *ca_file_checks(hosts.main, cluster, anchor)))
-        if target.client.switch and hosts.main.use.cluster_ids:
-            name = hosts.main.name
-            warning = f"{name} is switched with configure --cluster-id, which needs cloudhsm:DescribeClusters there"
-            proofs += Proofs(warnings=(warning,))
         proofs += host_proofs.cli(hosts.main.name, cluster)
         if zones or needs_activation(cluster):
             pauses = steps[-1].action == UpAction.EXPORT_CSR

@@ -172,22 +172,12 @@ class UpSteps(Service):
         setups = self.use(ClientSetups)
         # The CA comes before the configure tool, as in the user guide (cluster-connect).
         yield from _run(_ca_steps(state, pem), setups.playbook(), results)
-        if inputs.switch:
-            yield from self._replace_cluster_ids(state, cluster)
-        if not has_addresses(state, cluster):
-            yield from _run(setups.plan_configure(cluster, inputs.host).steps, setups.playbook(), results)
+        if inputs.switch or not has_addresses(state, cluster):
+            plan = setups.plan_configure(cluster, inputs.host, may_switch=bool(inputs.switch))
+            yield from _run(plan.steps, setups.playbook(), results)
         if not state.ca_files:  # the new configuration says where the CA's certificate belongs
             yield from _run(_ca_steps(self.connection.clients.look(inputs.host), pem), setups.playbook(), results)
         return {"client": inputs.host}
-
-    def _replace_cluster_ids(self, state: ClientState, cluster: Cluster) -> Wait[None]:
-        """New addresses would leave the id of the other cluster in a configuration."""
-        options = ["--cluster-id", cluster.cluster_id, "--region", cluster.region]
-        for component in state.components:
-            configuration = component.configuration
-            if component.own_tool and configuration and not configuration.of(cluster.cluster_id):
-                yield f"running configure-{component.name} --cluster-id on {state.host}"
-                self.connection.clients.configure(state.host, component.name, options)
 
     def _set_up_other_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """A host that fails does not keep the cluster from being finished; the result names it."""

@@ -24,7 +24,7 @@ from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
-from hsmctl.host.rules.serving import NotServed
+from hsmctl.host.rules.serving import NotServed, SkippedHost
 from hsmctl.host.rules.user import Role
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
@@ -367,8 +367,10 @@ class EvidenceChecks(Service):
         absent_users: Collection[str],
     ) -> ClusterEvidence:
         """Add the report of a client host, and the keys if the level `login` is wanted."""
+        skipped: list[SkippedHost] = []
         try:
-            with self.connection.console.open(evidence.cluster_id, host) as console:
+            with self.connection.console.open(evidence.cluster_id, host, skipped=skipped) as console:
+                evidence = replace(evidence, skipped_hosts=tuple(skipped))
                 evidence = _reported(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
                 if EvidenceLevel.LOGIN not in levels:
                     return evidence
@@ -377,6 +379,8 @@ class EvidenceChecks(Service):
         except HsmctlError as error:
             if host and (isinstance(error, NotServed) or host not in self.connection.host_names(evidence.cluster_id)):
                 evidence = replace(evidence, asked_wrong_host=True)
+            if not host or host in self.connection.host_names(evidence.cluster_id):
+                evidence = replace(evidence, skipped_hosts=tuple(skipped))
             return _failed(evidence, EvidenceLevel.HOST, error)
 
     def _with_keys(

@@ -202,7 +202,12 @@ def test_a_host_of_another_cluster_is_not_given_these_addresses(tmp_path):
     made.clients.cluster_id, made.clients.hosts["app1"] = "cluster-zzzzzzzzzzz", ("10.9.9.9",)
     ran = hsmctl(made, "client", "configure", "app1", folder=tmp_path)
     assert (ran.code, made.clients.hosts["app1"]) == (ExitCode.CONFLICT, ("10.9.9.9",))
-    assert f"configure-cli --cluster-id {CLUSTER}" in ran.err
+    assert f"hsmctl client configure app1 --cluster {CLUSTER}" in ran.err
+    assert hsmctl(made, "client", "fix", "app1", "--cluster", CLUSTER, folder=tmp_path).code == ExitCode.CONFLICT
+    assert hsmctl(made, "client", "configure", "--all", "--cluster", CLUSTER, folder=tmp_path).code == ExitCode.CONFLICT
+    switch = hsmctl(made, "client", "configure", "app1", "--cluster", CLUSTER, "--dry-run", folder=tmp_path)
+    assert f"replace cluster-zzzzzzzzzzz with {CLUSTER}" in switch.out
+    assert "app1 serves cluster-zzzzzzzzzzz now" in switch.out
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "localhost", "::1"])

@@ -278,6 +278,14 @@ def test_clients_are_read_with_all_their_keys(tmp_path: Path) -> None:
     )
 
 
+def test_this_machine_can_have_a_source(tmp_path: Path) -> None:
+    file = tmp_path / "config.toml"
+    file.write_text("[[context.prod.clients]]\nname = 'local'\nsource = 'i-0a1b2c3d4e5f60718'\n")
+    (client,) = load(Flags(context="prod"), {"HSMCTL_CONFIG": str(file)}).context.clients
+    assert client.source == "i-0a1b2c3d4e5f60718"
+    assert not client.remote
+
+
 @pytest.mark.parametrize(
     ("client", "words"),
     [

@@ -54,11 +54,14 @@ def test_only_registered_clients_means_closed(tmp_path: Path) -> None:
 def test_unregistered_interfaces_with_an_allowed_group_are_listed(tmp_path: Path) -> None:
     document = scenario("same-vpc")
     document["client"] = {"kind": "ip", "addr": "192.168.1.1"}
+    (interface,) = (row for row in document["snapshot"]["NetworkInterfaces"] if row["NetworkInterfaceId"] == "eni-app")
+    interface["Attachment"] = {"InstanceId": "i-app", "DeviceIndex": 0}
     data = exposure(tmp_path, document)
     assert ("eni-app", "sn-app") in sources(data)
     assert data["exit"] == ExitCode.NO
     [source] = [source for source in data["sources"] if source["name"] == "eni-app"]
     assert source["hsms"] == ["hsm-1", "hsm-2", "hsm-3"]
+    assert (source["instance_id"], source["address"]) == ("i-app", interface["PrivateIpAddress"])
     assert source["fix"] == "aws ec2 describe-security-group-rules --filters Name=group-id,Values=sg-hsm"
     assert exposure(tmp_path, document, "--client", "eni-app")["verdict"] == "closed"
 

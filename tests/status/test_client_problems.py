@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import pytest
 from support.command_run import hsmctl
+from support.host.memory_clients import PointedConsoles
 from support.state.remembered import memory_of, said
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 from support.world_faults import FAULTS, healthy
@@ -219,3 +220,40 @@ def test_net_probe_stores_its_result_for_status():
     world.prober = Proxied()
     assert run(world, "net probe").code == 0
     assert causes(world) == []
+
+
+def stranded(*names):
+    """A world with the hosts app1 and app2, of which these have only an address that is gone; and its hsmctl."""
+    world = healthy()
+    world.clients.hosts["app2"] = world.clients.hosts["app1"]
+    world.clients.hosts.update(dict.fromkeys(names, ("10.9.9.9",)))
+    world.consoles = PointedConsoles(world.consoles.cluster, **world.clients.hosts)
+    world.clients.hosts = world.consoles.addresses
+    (app1,) = world.context.clients
+    context = replace(world.context, clients=(app1, replace(app1, name="app2", host="app2")))
+    return world, lambda line: hsmctl(world, *line.split(), context=context)
+
+
+def test_each_host_that_a_check_found_without_a_valid_address_is_a_problem_until_it_is_repaired():
+    _, typed = stranded("app1", "app2")
+    assert "hsmctl client configure app1 app2" in typed("sync check").out
+    assert typed("client configure app1").code == 0
+    assert typed("sync check").code == 0
+    status = typed("status --no-reach")
+    assert status.code == 1
+    assert "hsmctl client configure app2" in status.out
+    assert typed("client configure app2").code == 0
+    assert typed("status --no-reach").code == 0
+
+
+def test_a_check_names_the_host_that_it_skipped():
+    _, typed = stranded("app1")
+    assert "Skipped a client host: app1 is configured for 10.9.9.9" in typed("sync check").out
+    assert "hsmctl client configure app1" in typed("status --no-reach").out
+
+
+def test_a_host_that_may_belong_to_a_cluster_without_hsms_is_no_problem_of_this_one():
+    world, typed = stranded("app1")
+    world.plane.held["cluster-parked23456"] = replace(three_hsms(), cluster_id="cluster-parked23456", hsms=())
+    assert "Skipped a client host: app1" in typed(f"sync check {CLUSTER}").out
+    assert "client configure app1" not in typed(f"status {CLUSTER} --no-reach").out

@@ -232,7 +232,8 @@ def configure(
     """
     pair = _pair(client_cert, client_key)
     _check_selection("configure", host, all_hosts=all_hosts)
-    plan_one = partial(session.connection.use(ClientSetups).plan_configure, pair=pair)
+    names_both = bool(host and cluster)
+    plan_one = partial(session.connection.use(ClientSetups).plan_configure, pair=pair, may_switch=names_both)
     return run_change(session, options, lambda: _plan_for_hosts(session, cluster, host, "configure", plan_one))
 
 

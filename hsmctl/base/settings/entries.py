@@ -38,7 +38,7 @@ class TokenEntry:
 class ClientEntry:
     """A client host: how it is reached, its identity in AWS, and the paths of its CloudHSM client.
 
-    The client `local` is this machine and has only the paths.
+    The client `local` is this machine, so it has no `host` or `exec`.
     """
 
     name: str

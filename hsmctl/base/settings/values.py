@@ -107,14 +107,14 @@ def _clients(raw: object, what: str, path: Path) -> tuple[ClientEntry, ...]:
     rows = _entries(raw, what, path, CLIENT_KEYS)
     _refuse_missing(rows, what, "name")
     for place, row in enumerate(rows):
-        elsewhere = row.get("host") or row.get("exec") or row.get("source")
+        elsewhere = row.get("host") or row.get("exec")
         if "exec" in row and not (row["exec"] and row["exec"][0] and "\0" not in "".join(row["exec"])):
             raise UsageError(f"{what}[{place}].exec", "not a command", _example(f"{what}[{place}].exec"))
         if "exec" in row and (ssh := [key for key in ("host", "user", "port") if key in row]):
             raise UsageError(f"{what}[{place}].exec", f"{ssh[0]} is for SSH, which exec replaces", "remove one of them")
         if row["name"] == _THIS_MACHINE and elsewhere:
             raise UsageError(f"{what}[{place}].name", "the name local is reserved for this machine", "use another name")
-        if row["name"] != _THIS_MACHINE and not elsewhere:
+        if row["name"] != _THIS_MACHINE and not elsewhere and not row.get("source"):
             raise UsageError(f"{what}[{place}]", "needs host, exec or source", _example(f"{what}[{place}].host"))
     return tuple(ClientEntry(**row) for row in rows)
 

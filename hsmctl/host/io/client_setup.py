@@ -2,7 +2,8 @@
 
 One constant command reads every component's configuration file (user guide, pkcs11-library-install and
 configure-sdk-5). The configure tools change configurations. They accept no addresses for a file with several
-clusters, so hsmctl replaces the servers of one entry in such a file itself.
+clusters, so hsmctl replaces the servers of one entry in such a file itself. It also changes an entry's cluster id
+itself.
 """
 
 from __future__ import annotations
@@ -178,21 +179,25 @@ class HostClients:
             if run.status:
                 raise _refused(entry, str(tool), run.stderr.decode(errors="replace"))
 
-    def edit_addresses(self, host: str, path: str, cluster_id: str, addresses: Sequence[str]) -> None:
-        """Replace the servers of one cluster in a configuration, and keep all else.
+    def edit_addresses(
+        self, host: str, path: str, cluster_id: str, addresses: Sequence[str], old_id: str | None = None
+    ) -> None:
+        """Replace the servers of one cluster in a configuration, and keep all else. It takes over an entry of `old_id`.
 
         Raises:
             Conflict: the file is no configuration, or has no entry with this id.
         """
         with self._clients.connected(host) as (_, files, entry):
             text = files.read(path)
-            if cluster_id not in (cluster.cluster_id for cluster in parse_configuration(path, text).clusters):
+            configured_ids = [cluster.cluster_id for cluster in parse_configuration(path, text).clusters]
+            entry_id = old_id if old_id and cluster_id not in configured_ids else cluster_id
+            if entry_id not in configured_ids:
                 raise Conflict(
                     f"{host}: {path}",
-                    f"{cluster_id} is not configured in it",
+                    f"{entry_id} is not configured in it",
                     Command("client check", cluster=SAME_CLUSTER),
                 )
-            edited = _with_addresses(text, cluster_id, addresses)
+            edited = _with_addresses(text, entry_id, cluster_id, addresses)
             run = files.run(_as_root(entry, _REWRITE), f"{path}\n{edited}\n".encode())
             if run.status:
                 raise _refused(entry, path, run.stderr.decode(errors="replace"))
@@ -235,12 +240,13 @@ def _own_python(libraries: Sequence[str]) -> HostPython:
     )
 
 
-def _with_addresses(text: str, cluster_id: str, addresses: Sequence[str]) -> str:
-    """The configuration with these servers for a cluster; they inherit the other members of its first server."""
+def _with_addresses(text: str, entry_id: str, cluster_id: str, addresses: Sequence[str]) -> str:
+    """The configuration with this id and these servers in an entry; they keep the first server's other members."""
     document = json_document(text)
     for entry in document["clusters"]:
         cluster = entry["cluster"]
-        if cluster.get("cluster_id") == cluster_id:
+        if cluster.get("cluster_id") == entry_id:
+            cluster["cluster_id"] = cluster_id
             first_server = next(iter(cluster.get("servers", ())), {"port": PORTS[0]})
             cluster["servers"] = [{**first_server, "hostname": address, "enable": True} for address in addresses]
     return json.dumps(document, indent=2)

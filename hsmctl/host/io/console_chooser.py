@@ -11,7 +11,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
 from hsmctl.host.io.trusted_ca import check_trusted_ca
-from hsmctl.host.rules.serving import Serving, not_served, serving
+from hsmctl.host.rules.serving import Serving, SkippedHost, not_served, serving
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,11 +24,13 @@ class ConsoleChooser:
     """The hosts that the context gives a cluster, by its id."""
 
     @contextmanager
-    def open(self, cluster_id: str, host: str | None = None, config: str = "") -> Iterator[CliConsole]:
+    def open(
+        self, cluster_id: str, host: str | None = None, config: str = "", skipped: list[SkippedHost] | None = None
+    ) -> Iterator[CliConsole]:
         """Open cloudhsm-cli on this host, or on the first host of the context that answers and serves the cluster.
 
         `config` is a file on the host that replaces its configuration. An empty `cluster_id`, that of a token which
-        names no cluster, means the only cluster.
+        names no cluster, means the only cluster. The hosts that were tried in vain are added to `skipped`.
 
         Raises:
             NotServed: the hosts that answered are not configured for the cluster.
@@ -45,14 +47,16 @@ class ConsoleChooser:
             )
         cluster_id = cluster_id or self.account.only(None).cluster_id
         with ExitStack() as stack:
-            yield self._first_serving(stack, names, cluster_id, config)
+            yield self._first_serving(stack, names, cluster_id, config, [] if skipped is None else skipped)
 
     def speaker(self, cluster_id: str) -> str:
         """The name of the first client host that answers and serves the cluster; raises the errors of `open`."""
         with self.open(cluster_id) as console:
             return console.host
 
-    def _first_serving(self, stack: ExitStack, names: Sequence[str], cluster_id: str, config: str) -> CliConsole:
+    def _first_serving(
+        self, stack: ExitStack, names: Sequence[str], cluster_id: str, config: str, skipped: list[SkippedHost]
+    ) -> CliConsole:
         """Open the hosts in turn. The one that serves the cluster stays open until `stack` is closed."""
         cluster, clusters = self.account.with_neighbors(cluster_id)
         not_serving: list[tuple[str, Serving]] = []
@@ -66,11 +70,16 @@ class ConsoleChooser:
                         check_trusted_ca(name, console.trusted_ca(), cluster)
                 except (Unreachable, Conflict) as error:
                     errors_by_host[name] = error
+                    skipped.append(SkippedHost(name=name, says=f"{name} could not be asked ({error})"))
                     continue
                 if verdict.serves:
                     stack.enter_context(attempt.pop_all())
                     return console
                 not_serving.append((name, verdict))
+                if not verdict.other_clusters:
+                    skipped.append(
+                        SkippedHost(name=name, says=f"{name} {verdict.why}", is_stranded=verdict.is_stranded)
+                    )
         if not not_serving:
             raise errors_by_host[names[-1]]
         refusal = not_served(cluster, not_serving)

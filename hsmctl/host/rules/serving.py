@@ -26,6 +26,18 @@ class Serving:
     why: str = ""
     """If it does not, the words that follow the host's name, such as `serves cluster-a2b3c4d5e6f`."""
     has_tunnel: bool = False
+    is_stranded: bool = False
+    """Whether it is meant for the cluster, but none of its addresses is an HSM any more."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SkippedHost:
+    """A host through which a cluster could not be read, although it serves no other."""
+
+    name: str
+    says: str
+    """A sentence that begins with its name."""
+    is_stranded: bool = False
 
 
 class NotServed(Conflict):
@@ -59,7 +71,10 @@ def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iter
     addresses = [address for address in entry.addresses if address != UNCONFIGURED]
     if not addresses:
         return Serving(serves=False, why="was never configured")
-    return Serving(serves=False, why=f"is configured for {some(addresses)}, where the cluster has no HSM")
+    parked = [other for other in others if other.state.in_service and not hsm_addresses(other)]
+    is_meant = bool(entry.cluster_id) or not parked  # else its addresses may be those of a cluster without HSMs
+    why = f"is configured for {some(addresses)}, where the cluster has no HSM"
+    return Serving(serves=False, why=why, is_stranded=is_meant)
 
 
 def hsm_addresses(cluster: Cluster) -> frozenset[str]:
@@ -74,9 +89,12 @@ def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotSer
     names = [name for name, _ in hosts]
     reasons = [f"{name} {verdict.why}" for name, verdict in hosts]
     unused_hosts = [name for name, verdict in hosts if not verdict.other_clusters and not verdict.has_tunnel]
+    stranded_hosts = [name for name, verdict in hosts if verdict.is_stranded]
     if not hsm_addresses(cluster):
         reasons.insert(0, "it has no HSM")
         hint: str = Command("hsm add", cluster=cluster_id)
+    elif stranded_hosts:
+        hint = Command("client configure", *stranded_hosts, cluster=cluster_id)
     elif unused_hosts:
         hint = Command("client configure", unused_hosts[0], cluster=cluster_id)
     elif any(verdict.has_tunnel for _, verdict in hosts):

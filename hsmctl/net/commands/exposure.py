@@ -49,6 +49,10 @@ class SourceRow:
     name: str
     place: str | None
     """The subnet, or null outside AWS."""
+    instance_id: str | None
+    """Of an interface that is attached to an instance."""
+    address: str | None
+    """The primary address of an interface."""
     verdict: str
     """exposed, or unknown if part of the path is unknown."""
     hsms: tuple[str, ...]
@@ -201,6 +205,8 @@ def _source_row(access: AccessFound) -> SourceRow:
         kind=access.source.kind.value,
         name=access.source.name,
         place=access.source.place or None,
+        instance_id=access.source.instance_id or None,
+        address=access.source.address or None,
         verdict=ExposureVerdict.EXPOSED if access.sure else ExposureVerdict.UNKNOWN,
         hsms=tuple(dict.fromkeys(hsm for hsm, _ in access.reaches)),
         ports=tuple(dict.fromkeys(port for _, port in access.reaches)),
@@ -232,10 +238,12 @@ def _table(document: NetExposure, page: Page) -> list[str]:
     columns: tuple[Column[SourceRow], ...] = (
         Column(title="", cell=lambda row: ExposureVerdict(row.verdict).mark.glyph),
         Column(title="SOURCE", cell=lambda row: row.name),
+        Column(title="INSTANCE", cell=lambda row: row.instance_id or ""),
+        Column(title="ADDRESS", cell=lambda row: row.address or ""),
         Column(title="SUBNET", cell=_place_cell, shrinks=True),
         Column(title="HSMS", cell=lambda row: str(len(row.hsms)), right=True),
         Column(title="PORTS", cell=lambda row: " ".join(map(str, row.ports))),
-        Column(title="ALLOWED BY", cell=lambda row: " ".join(row.let_in_by), shrinks=True),
+        Column(title="ALLOWED BY", cell=lambda row: " ".join(row.let_in_by), wide=True),
         Column(title="HSM IDS", cell=lambda row: " ".join(row.hsms), wide=True),
         Column(title="WHY", cell=_why_cell),
     )

@@ -50,6 +50,10 @@ class AccessSource:
     """The prefix, or the interface's id."""
     place: str
     """Its subnet, "" outside AWS."""
+    instance_id: str = ""
+    """Of an interface that is attached to one."""
+    address: str = ""
+    """An interface's primary address."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -224,7 +228,13 @@ def _check_sources(
                 gaps.extend(_unread_subnets(snapshot, part))
                 yield from _check_range(snapshot, part, replace(question, family=part.family))
     for interface in _members(snapshot, registered, allowed.member_ids):
-        source = AccessSource(kind=AccessSourceKind.INTERFACE, name=interface.id, place=interface.subnet_id)
+        source = AccessSource(
+            kind=AccessSourceKind.INTERFACE,
+            name=interface.id,
+            place=interface.subnet_id,
+            instance_id=interface.instance_id,
+            address=str(next(iter(interface.addresses), "")),
+        )
         client = Client(kind=ClientKind.ENI, name=interface.id)
         for family in {address.family for address in interface.addresses}:
             yield source, explain(snapshot, client, replace(question, family=family))

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.base.fix import Fix
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.table import Column, table
@@ -96,6 +97,8 @@ class Coverage:
     checked: str
     """What was checked and what was not, in sentences."""
     not_checked: str | None
+    skipped_hosts: tuple[str, ...]
+    """A sentence about each client host that was tried in vain before `host`."""
     as_users: tuple[str, ...]
     """The crypto users that listed keys."""
     key_scope: KeyScope | None
@@ -127,6 +130,7 @@ def coverage_document(result: EvidenceResult, aws_requests: int) -> Coverage:
         says=report.headline,
         checked=report.checked,
         not_checked=report.not_checked or None,
+        skipped_hosts=tuple(host.says for host in evidence.skipped_hosts if evidence.host),
         as_users=evidence.as_users,
         key_scope=evidence.key_scope,
         compared=report.compared,
@@ -168,6 +172,7 @@ def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
     if coverage.verdict == SyncVerdict.NO_DIFFERENCE_SEEN:
         yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {coverage.not_checked or ''}".strip()
     yield from problem_lines(_problems(coverage, page))
+    yield from (f"{Mark.ATTENTION.glyph} Skipped a client host: {says}" for says in coverage.skipped_hosts)
     if coverage.verdict != SyncVerdict.NO_DIFFERENCE_SEEN:
         yield ""
         yield f"{coverage.verdict.capitalize()}. {coverage.checked}"

@@ -374,12 +374,12 @@ class PointedConsoles(MemoryConsoles):
 
     def __init__(self, cluster: MemoryCluster, **addresses: tuple[str, ...]) -> None:
         super().__init__(cluster, *addresses)
-        self._addresses = addresses
+        self.addresses = addresses
 
     @contextmanager
     def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[MemoryConsole]:
         with super().open(host, cluster_id):
-            yield MemoryConsole(replace(self.cluster, addresses=self._addresses[host]), cluster_id, host)
+            yield MemoryConsole(replace(self.cluster, addresses=self.addresses[host]), cluster_id, host)
 
 
 class HangingConsoles(MemoryConsoles):

@@ -26,6 +26,7 @@ from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedUser
 
@@ -297,6 +298,8 @@ class ClusterEvidence:
     series: Mapping[str, Samples] = field(default_factory=dict)
     """All values that were read, by metric."""
     host: str = ""
+    skipped_hosts: tuple[SkippedHost, ...] = ()
+    """Those that were tried before `host`; all of them if none could be used."""
     asked_wrong_host: bool = False
     """Whether the operator named a host that does not serve the cluster, which is no problem of the cluster."""
     hsms: tuple[Hsm, ...] = ()

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.cluster.rules.client_addresses import address_problems
+from hsmctl.cluster.rules.client_ownership import STRANDED
 from hsmctl.host.rules.user import FULL, Trouble
 from hsmctl.state.rules.observation import (
     UNATTRIBUTED_KEYS,
@@ -54,6 +55,11 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
             addresses = Subject(Topic.ADDRESSES, evidence.host)
             subjects.add(addresses)
             findings += [sentence_finding(addresses, says) for says in sentences]
+    for host in evidence.skipped_hosts:
+        if host.is_stranded:
+            addresses = Subject(Topic.ADDRESSES, host.name)
+            subjects.add(addresses)
+            findings.append(sentence_finding(addresses, host.says, STRANDED))
     key_count = None
     if evidence.keys is not None:
         key_count = count_keys(key.object_class for key in evidence.keys if key.token)
