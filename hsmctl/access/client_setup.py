@@ -130,6 +130,10 @@ class NothingToFix(Conflict):
     """A host has no finding with a fix."""
 
 
+class PackagesUnavailable(NothingToFix):
+    """Nothing else is wrong, and the packages for key operations cannot be installed. It holds up no other host."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class CheckInputs(Inputs):
     """What the components of a client host must have; what is empty is not checked."""
@@ -449,7 +453,9 @@ class ClientSetups(Service):
         for host in names:
             outcome = outcomes[host]
             if isinstance(outcome, Failed):
-                if not isinstance(outcome.error, NothingToFix):
+                if isinstance(outcome.error, PackagesUnavailable):
+                    warnings.append(f"key operations on {host} are not prepared: {outcome.error}")
+                elif not isinstance(outcome.error, NothingToFix):
                     obstacles.append(_obstacle(host, outcome.error))
             elif outcome.value is None:
                 warnings.append(f"{host} is left out, because it serves another cluster")
@@ -493,11 +499,13 @@ class ClientSetups(Service):
         try:
             steps += self.use(KeyPackages).steps_if_needed(host, wheels)
         except (Unreachable, UsageError) as error:
-            if not steps or wheels:
+            if wheels:
                 raise
+            if not steps:
+                raise PackagesUnavailable(error.what, error.why, error.hint) from error
             # Applications wait for the other steps, and need no packages.
             plan = self._plan(cluster, state, title, steps)
-            return replace(plan, warnings=(*plan.warnings, f"key operations are not prepared: {error}"))
+            return replace(plan, warnings=(*plan.warnings, f"key operations on {host} are not prepared: {error}"))
         if not steps:
             _check_no_tunnel(cluster, findings, NothingToFix)
             why = "hsmctl cannot fix the remaining findings" if to_fix else "nothing to fix"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.evidence import Failed
+from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each_within
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import some
@@ -50,7 +50,7 @@ class KeyPackages(Service):
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
-        self._contents: dict[tuple[WheelSet, str | None], tuple[bytes, ...]] = {}
+        self._contents: dict[tuple[WheelSet, str | None], Outcome[tuple[bytes, ...]]] = {}
         self._fetching = threading.Lock()
 
     @property
@@ -134,11 +134,18 @@ class KeyPackages(Service):
         return Step(action=AccessAction.INSTALL_PACKAGES, says=says, inputs=inputs.stored())
 
     def _fetch(self, wheel_set: WheelSet, folder: str | None) -> tuple[bytes, ...]:
+        """Once for all hosts, also if it fails: pip takes long to give up."""
         with self._fetching:
             if (wheel_set, folder) not in self._contents:
-                contents = read_wheels(wheel_set, Path(folder)) if folder else download_wheels(wheel_set)
-                self._contents[wheel_set, folder] = contents
-            return self._contents[wheel_set, folder]
+                try:
+                    contents = read_wheels(wheel_set, Path(folder)) if folder else download_wheels(wheel_set)
+                    self._contents[wheel_set, folder] = Ok(contents)
+                except HsmctlError as error:
+                    self._contents[wheel_set, folder] = Failed(error)
+        outcome = self._contents[wheel_set, folder]
+        if isinstance(outcome, Failed):
+            raise outcome.error
+        return outcome.value
 
     def _install(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _InstallInputs.of(step.inputs)
@@ -159,15 +166,11 @@ def _install_uses(step: Step, _: StepResults) -> Uses:
 
 
 def _wheel_set(host: str, python: HostPython) -> WheelSet:
-    if python.wheel_set is None:
-        raise _no_wheels_error(host, python)
-    return python.wheel_set
-
-
-def _no_wheels_error(host: str, python: HostPython) -> HsmctlError:
+    if python.wheel_set is not None:
+        return python.wheel_set
     libc = "" if python.has_glibc else " without glibc"
     why = f"hsmctl knows no wheels for {python.abi} on {python.machine}{libc}"
-    return Conflict(f"cannot install python-pkcs11 on {host}", why, _install_by_hand(host, python))
+    raise Conflict(f"cannot install python-pkcs11 on {host}", why, _install_by_hand(host, python))
 
 
 def _install_by_hand(host: str, python: HostPython) -> str:

@@ -65,11 +65,12 @@ def test_with_packages_only_the_configuration_stays(world, tmp_path):
 def test_the_configuration_is_fixed_although_pip_has_no_index(world, tmp_path, monkeypatch):
     for name, value in {"PIP_CONFIG_FILE": os.devnull, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": ""}.items():
         monkeypatch.setenv(name, value)
-    world.clients.mode = 0o666
-    ran = hsmctl(world, "client", "fix", "app1", folder=tmp_path)
+    world.clients.hosts["app1"] = ("10.9.9.9",)
+    ran = hsmctl(world, "client", "fix", "--all", folder=tmp_path)
     assert ran.code == ExitCode.OK, ran.err
-    assert "key operations are not prepared: cannot download python-pkcs11 0.9.4" in ran.err
-    assert world.clients.mode == 0o644
+    for host in ("app1", "app2"):
+        assert f"key operations on {host} are not prepared: cannot download python-pkcs11 0.9.4" in ran.err
+    assert world.clients.hosts["app1"] == world.clients.hosts["app2"]
 
 
 def test_a_host_without_a_library_gets_no_packages(world, tmp_path):

@@ -14,6 +14,7 @@ from support.token.softhsm_token import MODULE, PASSWORD, USER, make_token
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import DeviceError, Unreachable
 from hsmctl.base.secret import Secret
+from hsmctl.token.io import agent_tokens
 from hsmctl.token.io.agent_tokens import Tokens
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind, KeySpec
@@ -23,7 +24,7 @@ from hsmctl.token.rules.replica import Replica
 LOGIN = Login(USER, Secret(PASSWORD))
 SPEC = KeySpec(kind=KeyKind.AES, size="256", label=b"new", key_id=b"\1")
 AGENT = """
-import os, sys, time
+import itertools, os, sys, time
 from hsmctl.agent import __main__, inventory, operations
 class Library(inventory.Module):
     def initialize(self):
@@ -33,6 +34,10 @@ class Library(inventory.Module):
 __main__.Module = Library
 if "HANGS" in os.environ:
     operations.OPERATIONS["generate"] = lambda *_: time.sleep(5)
+    numbers = itertools.count(1)
+    def refuse(*_):
+        raise inventory.Refused("CKR_FUNCTION_FAILED", f"refusal {next(numbers)}")
+    operations.OPERATIONS["find"] = refuse
 __main__.main(*sys.argv[1:])
 """
 """SoftHSM with a token for each cluster, which takes its configuration from where CloudHSM's library does."""
@@ -96,6 +101,15 @@ def test_with_one_hsm_keys_are_listed_but_not_created(both):
         with pytest.raises(DeviceError, match="the cluster has one HSM"):
             token.generate(SPEC)
         assert token.inventory().keys == ()
+        token.set_deadline(0.0)
+        with pytest.raises(Unreachable, match="timed out; the cluster has one HSM"):
+            token.inventory()
+
+
+def test_a_refusal_that_took_long_is_not_taken_for_a_busy_hsm(both, monkeypatch):
+    monkeypatch.setattr(agent_tokens, "_BUSY_SECONDS", 0.0)
+    with opened(both, "", "HANGS=1") as token, pytest.raises(DeviceError, match="refusal 1:"):
+        token.objects.find({})
 
 
 def test_a_time_out_names_the_availability_check(both):

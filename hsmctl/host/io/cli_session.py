@@ -13,7 +13,7 @@ from typing import Any
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, TimedOut, UsageError
-from hsmctl.base.progress import PROGRESS
+from hsmctl.base.progress import PROGRESS, reported_if_slow
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import counted_of
 from hsmctl.host.approval import Approval, SigningKey
@@ -228,9 +228,9 @@ class CliSession:
         if (self._conversation.connected_hsms or len(self.hsms())) < NEEDED_HSMS:
             why = "cloudhsm-cli is connected to one HSM, and its key availability check needs two HSMs"
             raise Conflict(what, why, one_hsm_fix("cli"))
-        PROGRESS.debug(waiting_for(f"waiting for cloudhsm-cli {what}"))
         try:
-            return self._conversation.ask(line)
+            with reported_if_slow(waiting_for(f"cloudhsm-cli {what}")):
+                return self._conversation.ask(line)
         except TimedOut as error:
             raise with_likely_cause(error) from error
 

@@ -19,7 +19,7 @@ from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PRIVATE_CONFIGURATION, PROTOC
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, PinRefused, TimedOut, Unreachable, UsageError, reason
-from hsmctl.base.progress import PROGRESS
+from hsmctl.base.progress import reported_if_slow
 from hsmctl.base.secret import Secret, redact
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.text_format import printable
@@ -36,7 +36,7 @@ from hsmctl.token.io.agent_requests import TokenObjects, TokenSpeed, TokenUses, 
 from hsmctl.token.login import Login
 from hsmctl.token.rules.agent_host import install_packages_command
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeySpec, ObjectClass
-from hsmctl.token.rules.key_availability import NEEDED_HSMS, one_hsm_fix, waiting_for, with_likely_cause
+from hsmctl.token.rules.key_availability import one_hsm_fix, waiting_for, with_likely_cause
 from hsmctl.token.rules.library_setup import LibrarySetup, SlotInfo, check_named_slot, only_slot
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.rules.return_values import RETRIED
@@ -319,14 +319,13 @@ class Token:
         if not self._setup.checks_availability or op not in _WITH_TOKEN_KEYS or is_certificate:
             yield
             return
-        if self._setup.hsms is not None and self._setup.hsms < NEEDED_HSMS:
-            why = "the cluster has one HSM, and the key availability check of the library needs two"
-            raise DeviceError(f"cannot create or use keys on {self._name}", why, one_hsm_fix("pkcs11"))
-        PROGRESS.debug(waiting_for("waiting for the PKCS#11 library"))
+        if self._setup.refuses_every_key:
+            raise DeviceError(f"cannot create or use keys on {self._name}", _ONE_HSM, one_hsm_fix("pkcs11"))
         try:
-            yield
+            with reported_if_slow(waiting_for("the PKCS#11 library")):
+                yield
         except Unreachable as error:
-            if isinstance(error, TimedOut) or isinstance(error.__cause__, TimeoutError):
+            if _is_time_out(error):
                 raise with_likely_cause(error) from error
             raise
 
@@ -365,8 +364,10 @@ class Token:
         try:
             with _errors_translated(self._name):
                 yield
-        except Unreachable:
+        except Unreachable as error:
             self._channel.close()
+            if self._setup.refuses_every_key and _is_time_out(error):  # UNCONFIRMED: the check holds up listings too
+                raise type(error)(error.what, f"{error.why}; {_ONE_HSM}", one_hsm_fix("pkcs11")) from error
             raise
 
     def _replies(self, op: str, args: Mapping[str, object]) -> Iterator[Mapping[str, Any]]:
@@ -410,10 +411,15 @@ _REPEATABLE = frozenset({"find", "read", "wrap", "token", "use", "verify"})
 """Operations that change nothing and can be repeated."""
 _CHANGING = frozenset({"create", "unwrap", "derive", "change", "destroy"})
 _WITH_TOKEN_KEYS = frozenset({"generate", "create", "unwrap", "derive", "wrap", "use", "verify", "mac-begin"})
+_ONE_HSM = "the cluster has one HSM, and the key availability check of the library needs two"
 _BUSY_SECONDS = 10.0
 """A busy HSM refuses sooner. The key availability check has the same return value, and would take as long again."""
 _PAUSES = (0.1, 0.3, 0.9)
 """Seconds before a busy HSM is asked again. UNCONFIRMED: how often SDK 5 retries is not documented."""
+
+
+def _is_time_out(error: Unreachable) -> bool:
+    return isinstance(error, TimedOut) or isinstance(error.__cause__, TimeoutError)
 
 
 @contextmanager

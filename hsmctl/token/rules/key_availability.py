@@ -14,7 +14,7 @@ _SLOW_REFUSAL = "if a key is on fewer than two HSMs, the key availability check 
 
 def waiting_for(work: str) -> str:
     """What a progress line says while the check may hold up the work."""
-    return f"{work}; the key availability check can take 87 s"
+    return f"waiting for {work}; the key availability check can take 87 s"
 
 
 def one_hsm_fix(component: str) -> str:

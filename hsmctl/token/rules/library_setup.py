@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.text_format import printable
+from hsmctl.token.rules.key_availability import NEEDED_HSMS
 from hsmctl.token.rules.replica import Replica
 
 
@@ -26,6 +27,11 @@ class LibrarySetup:
     checks_availability: bool = False
     hsms: int | None = None
     """The cluster's ACTIVE and DEGRADED HSMs; None if AWS was not asked or did not answer."""
+
+    @property
+    def refuses_every_key(self) -> bool:
+        """Whether the key availability check is on, and the cluster is known to have too few HSMs for it."""
+        return self.checks_availability and self.hsms is not None and self.hsms < NEEDED_HSMS
 
 
 class SlotInfo(NamedTuple):
