@@ -354,7 +354,10 @@ class ClientSetups(Service):
         """A host of another cluster is no problem of this one, unless the context lists it for this one."""
         client = Subject(Topic.CLIENT, host)
         addresses = Subject(Topic.ADDRESSES, host)
-        failures = [f"client {host}: {finding.says}" for finding in findings if _is_setup_error(finding)]
+        errors = [finding for finding in findings if _is_setup_error(finding)]
+        if any(error.component == "cli" and error.what != "connection" for error in errors):
+            errors = [error for error in errors if error.what != "connection"]  # it only follows from the other
+        failures = [f"client {host}: {finding.says}" for finding in errors]
         sentences = {client: failures}
         for finding in findings:
             if finding.what == "addresses":

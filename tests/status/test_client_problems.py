@@ -15,7 +15,9 @@ from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
+from hsmctl.host.rules.serving import serving
 from hsmctl.net.rules.finding import Direction, FindingCode, make_finding
 from hsmctl.net.rules.past_probe import probes_to_store
 from hsmctl.status.rules.client_findings import has_reached_all
@@ -241,7 +243,8 @@ def test_each_host_that_a_check_found_without_a_valid_address_is_a_problem_until
     assert typed("sync check").code == 0
     status = typed("status --no-reach")
     assert status.code == 1
-    assert "hsmctl client configure app2" in status.out
+    assert "1 critical problem" in status.out
+    assert "client app2: none of the configured addresses" in status.out
     assert typed("client configure app2").code == 0
     assert typed("status --no-reach").code == 0
 
@@ -252,8 +255,8 @@ def test_a_check_names_the_host_that_it_skipped():
     assert "hsmctl client configure app1" in typed("status --no-reach").out
 
 
-def test_a_host_that_may_belong_to_a_cluster_without_hsms_is_no_problem_of_this_one():
-    world, typed = stranded("app1")
-    world.plane.held["cluster-parked23456"] = replace(three_hsms(), cluster_id="cluster-parked23456", hsms=())
-    assert "Skipped a client host: app1" in typed(f"sync check {CLUSTER}").out
-    assert "client configure app1" not in typed(f"status {CLUSTER} --no-reach").out
+def test_a_host_that_may_belong_to_a_cluster_without_hsms_is_not_stranded_in_this_one():
+    configuration = ClientConfiguration(clusters=(ConfiguredCluster(addresses=("10.9.9.9",)),))
+    parked = replace(three_hsms(), cluster_id="cluster-parked23456", hsms=())
+    assert serving(configuration, three_hsms(), []).is_stranded
+    assert not serving(configuration, three_hsms(), [parked]).is_stranded
