@@ -54,7 +54,7 @@ COMMANDS = {
     "metrics.write@1": ["metrics", "write", "{folder}/hsmctl.prom"],
     "metrics.unit@1": ["metrics", "unit"],
     "key.list@1": ["key", "list"],
-    "key.generate@1": ["key", "generate", "EC", "--label", "tls"],
+    "key.generate@1": ["key", "generate", "EC", "--label", "tls", "--allow-duplicate"],
     "key.find@1": ["key", "find", "db-*"],
     "token.list@1": ["token", "list"],
     "token.show@1": ["token", "show"],
