@@ -11,6 +11,7 @@ from support.world import CLUSTER
 
 from hsmctl.base.errors import LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.token.io.pin_breaker import FRESH_SECONDS
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
@@ -100,6 +101,15 @@ def test_runners_at_the_same_time_wait_for_the_first_answer_but_not_for_ever(tea
         team.clock.sleep(30)
         assert team.log_in("c") == "refused"
     assert team.log_in("d") == "blocked"
+
+
+def test_runners_take_turns_again_when_the_last_accepted_login_is_old(team):
+    assert team.log_in("a", "current") == "accepted"
+    with team.gate("b", "current"):
+        assert team.log_in("c", "current") == "accepted"
+    team.clock.sleep(FRESH_SECONDS)
+    with team.gate("d", "stale"), pytest.raises(Unreachable, match="no answer yet"):
+        team.log_in("e")
 
 
 def test_a_login_without_an_answer_blocks_nobody(team):

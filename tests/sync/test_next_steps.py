@@ -144,6 +144,19 @@ def test_the_repair_of_a_failed_hsm_is_one_problem_with_the_same_rows_to_the_end
     assert rows(CHECKED, hsms=(GOOD, replace(FAILED, state=HsmState.DELETE_IN_PROGRESS), NEW), **repairing) == "✓✓»"
 
 
+@pytest.mark.parametrize(
+    "check",
+    [
+        replace(CHECKED, at=HOLD.set_at - MINUTE),
+        replace(CHECKED, verdict="incomplete"),
+        replace(CHECKED, key_count=None),
+    ],
+    ids=["before the hold", "not passed", "without keys"],
+)
+def test_only_a_passed_check_of_the_keys_after_the_hold_leads_to_its_release(check):
+    assert due(check, hsms=(GOOD, NEW)) == {"sync check"}
+
+
 def test_a_hold_for_another_reason_is_not_released_while_a_key_is_missing():
     assert "sync hold release" not in due(missing(), for_keys=False)
 

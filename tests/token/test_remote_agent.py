@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import quote
 
 import pytest
@@ -23,7 +24,7 @@ from hsmctl.host.io.ssh_config import SshAddress
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.io.agent_tokens import Tokens
-from hsmctl.token.io.remote_agent import COMMAND
+from hsmctl.token.io.remote_agent import COMMAND, RemoteChannel
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec
 from hsmctl.token.rules.replica import Reading, Replica
@@ -147,6 +148,19 @@ def running_agents() -> list[str]:
                 continue
     mark = COMMAND[-1].encode()
     return [command.decode() for command in commands if mark in command and command.startswith(b"python3\0")]
+
+
+@pytest.mark.parametrize(("end", "error"), [(None, TimeoutError), (b"", ConnectionResetError)])
+def test_a_connection_on_which_an_answer_did_not_come_is_not_used_again(end: bytes | None, error: type) -> None:
+    parts = iter([b"ab", b"cd", end])
+    retirements = []
+    host = SimpleNamespace(retire=lambda: retirements.append("app1"))
+    channel = RemoteChannel(host, SimpleNamespace(receive=lambda _: next(parts), complaint=str), soon())
+    assert channel.read_exactly(3) == b"abc"
+    assert retirements == []
+    with pytest.raises(error):
+        channel.read_exactly(3)
+    assert retirements == ["app1"]
 
 
 def test_a_python_that_is_too_old_is_passed_over_or_named(tmp_path: Path) -> None:
