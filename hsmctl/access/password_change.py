@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -26,7 +27,7 @@ from hsmctl.access.passwords import FROM_CONTEXT, Passwords, place_uses
 from hsmctl.access.user_inputs import RoleInputs
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused
+from hsmctl.base.errors import Conflict, Denied, DeviceError, PinRefused, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import Secret, Source
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
@@ -44,6 +45,8 @@ from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import HsmUser, Role
 from hsmctl.token.login import Login
+
+_logger = logging.getLogger(__name__)
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
@@ -106,7 +109,9 @@ class PasswordChanges(Service):
         was_left = change and (
             stored.moved_to or change.is_pending or (stored.place and change.left_in == stored.place)
         )
-        newer_password = self._readable(stored.moved_to, name, cluster)
+        newer_password = None
+        with suppress(Denied):  # the plan then warns that the password may be an old one
+            newer_password = self._readable(stored.moved_to, name, cluster)
         if newer_password == password and not was_refused:
             return plan
         if was_left and newer_password != password and (newer_password is not None or was_refused):
@@ -123,8 +128,9 @@ class PasswordChanges(Service):
         return plan
 
     def _readable(self, place: str, name: str, cluster: Cluster) -> Secret | None:
+        """None if the place holds no password. A store that does not answer now may answer when it is set."""
         if place:
-            with suppress(HsmctlError):
+            with suppress(Conflict, UsageError):
                 return self.use(Passwords).saved(place, name, cluster)
         return None
 
@@ -259,10 +265,13 @@ class PasswordChanges(Service):
 
     def _is_contexts(self, cluster: Cluster | str, name: str, password: Secret) -> bool:
         """Whether the context stores this password for a user."""
-        if is_stored(self._usual_source(cluster, name)):
-            with suppress(HsmctlError):
-                return self.use(Passwords).saved(FROM_CONTEXT, name, cluster) == password
-        return False
+        if not is_stored(self._usual_source(cluster, name)):
+            return False
+        try:
+            return self._readable(FROM_CONTEXT, name, cluster) == password
+        except Denied as error:  # a role may write the new place without reading the old one
+            _logger.warning("could not check that the new password of %s differs from the stored one: %s", name, error)
+            return False
 
     def _check_differs(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Refuse to set the password that the user has. The change resets the count of failed logins."""

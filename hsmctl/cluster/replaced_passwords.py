@@ -57,13 +57,17 @@ class ReplacedPasswords(Service):
                 )
 
     def stored_password(self, cluster_id: str, user: str, source: Source | None) -> StoredPassword:
-        """A source of the context with the last change of its password, if the journal and the cluster can be read."""
+        """A source of the context with the last change of its password.
+
+        Raises:
+            HsmctlError: the journal or the cluster cannot be read.
+        """
         stored = StoredPassword(user=user, place=_place(source_text(source)))
-        with suppress(HsmctlError):
-            if change := self._last_change(cluster_id, user):
-                setting, like = self._setting(cluster_id, user, source)
-                return replace(stored, change=change, setting=setting, like=like)
-        return stored
+        change = self._last_change(cluster_id, user)
+        if change is None:
+            return stored
+        setting, like = self._setting(cluster_id, user, source)
+        return replace(stored, change=change, setting=setting, like=like)
 
     def _setting(self, cluster_id: str, user: str, source: Source | None) -> tuple[str, str]:
         """The dotted key that replaces this source for one cluster, and the section that a new one must copy."""

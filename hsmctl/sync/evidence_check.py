@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
@@ -22,6 +23,7 @@ from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.replaced_passwords import ReplacedPasswords
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
+from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.serving import NotServed, SkippedHost
@@ -418,7 +420,9 @@ class EvidenceChecks(Service):
     def _denied(self, evidence: ClusterEvidence, user: str, error: HsmctlError) -> ClusterEvidence:
         """Add the reason why a crypto user could not log in, and where its password is stored."""
         source = self.connection.checking_source(evidence.cluster_id, user)
-        stored = self.use(ReplacedPasswords).stored_password(evidence.cluster_id, user.lower(), source)
+        stored = StoredPassword(user=user.lower())
+        with suppress(HsmctlError):  # it only completes the advice
+            stored = self.use(ReplacedPasswords).stored_password(evidence.cluster_id, user.lower(), source)
         return replace(
             _failed(evidence, EvidenceLevel.LOGIN, error),
             failed_logins={**evidence.failed_logins, user.lower(): error},
