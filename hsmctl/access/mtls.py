@@ -156,6 +156,10 @@ class MutualTls(AdminPlans):
                 hosts=self._certificate_problems(cluster.cluster_id, anchors),
             )
 
+    def _anchors(self, cluster: Cluster, host: str) -> tuple[Anchor, ...]:
+        with self.connection.console.open(cluster.cluster_id, host) as console:
+            return console.anchors()
+
     def plan_register(self, cluster: Cluster, access: AdminAccess, path: str) -> Plan:
         """Plan to register a trust anchor on every HSM that lacks it.
 
@@ -165,7 +169,7 @@ class MutualTls(AdminPlans):
         """
         path = absolute(path)
         certificate = _certificates().anchor(path)
-        registered_pems = {anchor.certificate.strip(): anchor for anchor in self.state(cluster, access.host).anchors}
+        registered_pems = {anchor.certificate.strip() for anchor in self._anchors(cluster, access.host)}
         if certificate.strip() not in registered_pems and len(registered_pems) >= MAX_ANCHORS:
             raise Conflict(
                 "the trust anchor limit is reached",
@@ -185,7 +189,7 @@ class MutualTls(AdminPlans):
         Raises:
             Conflict: there is no such anchor.
         """
-        references = [anchor.reference for anchor in self.state(cluster, access.host).anchors]
+        references = [anchor.reference for anchor in self._anchors(cluster, access.host)]
         if reference not in references:
             raise Conflict(
                 f"no trust anchor {reference}",
@@ -245,22 +249,22 @@ class MutualTls(AdminPlans):
         if key == ADMIN:
             with self.connection.console.open(cluster.cluster_id, host) as console:
                 return admin_problem(console.users())
-        state = self.state(cluster, host)
+        anchors = self._anchors(cluster, host)
         if key == ANCHORS:
-            return missing_anchors(state)
+            return missing_anchors(anchors)
         if key == LASTING:
-            return self._expiring_anchors(state)
-        return too_few_hosts(state)
+            return self._expiring_anchors(anchors)
+        return too_few_hosts(self._certificate_problems(cluster.cluster_id, anchors))
 
-    def _expiring_anchors(self, state: MtlsState) -> str:
+    def _expiring_anchors(self, anchors: Sequence[Anchor]) -> str:
         """The trust anchors that expire too soon, in words."""
         valid_until = self.clock.now() + LEAST_LIFE
-        anchors = [
-            f"{reference} expires {date_or_unknown(ends)}"
-            for reference, ends in state.ends.items()
-            if not ends or ends < valid_until
-        ]
-        return ", ".join(anchors)
+        expiring = []
+        for anchor in anchors:
+            ends = self._expiry(anchor.certificate)
+            if not ends or ends < valid_until:
+                expiring.append(f"{anchor.reference} expires {date_or_unknown(ends)}")
+        return ", ".join(expiring)
 
     def _certificate_problems(self, cluster_id: str, anchors: Sequence[Anchor]) -> Mapping[str, str]:
         """For each client host, why it presents no valid certificate; empty if it does."""

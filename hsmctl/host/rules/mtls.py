@@ -57,19 +57,19 @@ class MtlsState:
     """For each client host, why it does not present a valid certificate; empty if it does."""
 
 
-def missing_anchors(state: MtlsState) -> str:
+def missing_anchors(anchors: Sequence[Anchor]) -> str:
     """The anchors that an HSM lacks, in words; empty if there are none."""
-    if not state.anchors:
+    if not anchors:
         return "no trust anchor is registered"
-    return ", ".join(f"{anchor.reference} is {anchor.coverage}" for anchor in state.anchors if anchor.coverage != FULL)
+    return ", ".join(f"{anchor.reference} is {anchor.coverage}" for anchor in anchors if anchor.coverage != FULL)
 
 
-def too_few_hosts(state: MtlsState) -> str:
+def too_few_hosts(problems_by_host: Mapping[str, str]) -> str:
     """Why too few client hosts present a valid certificate; empty if enough do."""
-    ready_hosts = [host for host, problem in state.hosts.items() if not problem]
+    ready_hosts = [host for host, problem in problems_by_host.items() if not problem]
     if len(ready_hosts) >= LEAST_HOSTS:
         return ""
-    problems = "; ".join(f"{host}: {problem}" for host, problem in state.hosts.items() if problem)
+    problems = "; ".join(f"{host}: {problem}" for host, problem in problems_by_host.items() if problem)
     if problems:
         return f"only {len(ready_hosts)} ({problems})"
     return f"only {len(ready_hosts)}, and the context has no other client host"
