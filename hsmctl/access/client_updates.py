@@ -16,7 +16,7 @@ from hsmctl.access.client_setup import CertificatePaths, ClientSetups, address_s
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, waive
-from hsmctl.base.errors import HsmctlError, Partial
+from hsmctl.base.errors import HsmctlError, Partial, Unreachable
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.polling import Wait
@@ -191,7 +191,7 @@ class ClientUpdates(Service):
 
     def _read(self, cluster: Cluster) -> _Hosts:
         names = self._host_names(cluster)
-        outcomes = dict(each_within(names, self.connection.clients.look, clock=self.clock, seconds=_READ_SECONDS))
+        outcomes = dict(each_within(names, self._look, clock=self.clock, seconds=_READ_SECONDS))
         owners = self.use(ClientSetups).ownership()
         hosts = _Hosts()
         for name in names:
@@ -202,6 +202,13 @@ class ClientUpdates(Service):
                 hosts.states.append(outcome.value)
                 _classify(hosts, outcome.value, cluster, self._with_assignment(owners, outcome.value, cluster))
         return hosts
+
+    def _look(self, host: str) -> ClientState:
+        """A host that is not read is left out of the whole change, so one lost connection must not decide that."""
+        try:
+            return self.connection.clients.look(host)
+        except Unreachable:
+            return self.connection.clients.look(host)
 
     def _with_assignment(self, owners: Ownership, state: ClientState, cluster: Cluster) -> Ownership:
         """Addresses of no known cluster are this one's if the context lists their host only for it.
@@ -515,6 +522,8 @@ def _advice(names: Sequence[str], cluster: Cluster) -> str:
 
 
 def _parking_warnings(hosts: _Hosts) -> Iterator[str]:
+    for host, error in hosts.unread.items():
+        yield f"client {host} could not be read ({error}); if it serves this cluster, the old addresses stay on it"
     if hosts.serving:
         names = ", ".join(hosts.serving)
         yield f"the old addresses stay on {names}; to update them when you add HSMs again, " + OptionAdvice(

@@ -46,7 +46,7 @@ class Rechecks(Service):
         try:
             cluster_ids = self._clusters_of(plan)
         except HsmctlError as error:
-            _logger.info("could not recheck the known problems: %s", error)
+            _logger.warning("could not recheck the known problems: %s", error)
             return
         for cluster_id in cluster_ids:
             if plan.noun != "key" or _is_about_one_of(plan, self._findings(cluster_id)):
@@ -73,7 +73,7 @@ class Rechecks(Service):
                     levels -= {EvidenceLevel.LOGIN}
                 self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, may_prompt=True)
         except HsmctlError as error:
-            _logger.info("could not recheck the known problems of %s: %s", cluster_id, error)
+            _logger.warning("could not recheck the known problems of %s: %s", cluster_id, error)
 
     def _clusters_of(self, plan: Plan) -> Sequence[str]:
         """The cluster of a plan. One for a client host names none, and can concern all."""

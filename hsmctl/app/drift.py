@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
@@ -75,11 +74,15 @@ class Drift(Service):
 
     def _of_key(self, arn: str) -> ManagingTool | None:
         keys = self.use(AwsKmsKeys)
-        tags: Mapping[str, str] = {}
-        with suppress(HsmctlError):  # a key policy can hide the tags; CloudTrail may still know
-            tags = keys.tags(arn)
         key = keys.describe(arn)
-        return tagged_tool(tags) or self._creator("CreateKey", arn, key.created if key else None)
+        created = key.created if key else None
+        try:
+            tags = keys.tags(arn)
+        except HsmctlError:  # a key policy can hide the tags; CloudTrail may still know
+            if creator := self._creator("CreateKey", arn, created):
+                return creator
+            raise
+        return tagged_tool(tags) or self._creator("CreateKey", arn, created)
 
     def _creator(self, operation: str, name: str, created: datetime | None) -> ManagingTool | None:
         """The tool that made the creating call. Other services have calls of the same name, which can be many."""

@@ -8,6 +8,7 @@ retry that is refused proves nothing about the earlier attempt.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
@@ -26,6 +27,8 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Journal
 from hsmctl.change.surroundings import Surroundings
+
+_logger = logging.getLogger(__name__)
 
 Run = Callable[[Step, StepResults], Generator[str, None, StepResults]]
 """Runs one step: yields progress texts and returns results for later steps."""
@@ -266,7 +269,7 @@ class OperationRun:
             with self.playbook.look() as readers:
                 for precondition in preconditions:
                     if precondition.key:
-                        readers[precondition.key](precondition, results).check()
+                        _check_again(precondition, readers[precondition.key](precondition, results))
             if runner.before:
                 return runner.before(step, results)
         except HsmctlError as error:
@@ -313,6 +316,13 @@ class OperationRun:
 
     def _record(self, kind: str, **fields: object) -> None:
         self.journal.append(kind, {"operation": self.operation.operation_id, **fields})
+
+
+def _check_again(planned: Precondition, repeated: Precondition) -> None:
+    """Refuse a step whose check has failed. If it may be unknown, say so where the plan did not."""
+    repeated.check()
+    if repeated.unknown and not planned.unknown:
+        _logger.warning("could not check again that %s: %s", planned.what, repeated.why)
 
 
 def _runner(playbook: Playbook, step: Step) -> Runner:

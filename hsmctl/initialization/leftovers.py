@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from typing import Any
 
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords
@@ -87,10 +86,12 @@ class Leftovers(Service):
         own_backup_ids = {backup.backup_id for backup in self.plane.backups(cluster.cluster_id)}
         restored_ids = [other.cluster_id for other in others if other.source_backup_id in own_backup_ids]
         for place, user in users_by_place.items():
-            with suppress(HsmctlError):  # one that cannot be read may exist
+            sentence = f"of {user} in {passwords.says(place, user)}"
+            try:
                 if passwords.storage(place, user).read() is None:
                     continue
-            sentence = f"of {user} in {passwords.says(place, user)}"
+            except HsmctlError:
+                sentence += ", if it exists (it could not be read)"
             sharing_ids = [cluster_id for cluster_id, places in places_of_others.items() if place in places]
             if sharing_ids:
                 yield f"{sentence}; keep it for {some(sharing_ids)}"

@@ -6,6 +6,7 @@ changed. PKCS#11 cannot change attributes of a cluster's keys, so cloudhsm-cli d
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
@@ -67,6 +68,8 @@ from hsmctl.token.rules.key_purpose import HALVES, USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import permanent_identity
+
+_logger = logging.getLogger(__name__)
 
 ChooseKeys = Callable[[Sequence[Key]], Sequence[Key]]
 """Chooses keys from a token's objects."""
@@ -339,7 +342,8 @@ class KeyChange(Service):
         for other in others:
             try:
                 inventory = self.connection.token_opener.look([other], seconds / 4, lambda _, token: token.inventory())
-            except HsmctlError:
+            except HsmctlError as error:
+                _logger.warning("could not check whether %s has a copy: %s", other.name, error)
                 return set()
             unseen -= {key.identity for key in inventory.keys}
             if not unseen:

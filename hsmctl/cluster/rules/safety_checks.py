@@ -253,7 +253,8 @@ def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str
     )
     if isinstance(unhealthy, Failed):
         # The HSM's state shows the problem too, so a failure to read CloudWatch is reported and does not refuse.
-        return replace(base, why="; ".join((*findings, f"CloudWatch could not be read: {unhealthy.error.why}")))
+        why = "; ".join((*findings, f"CloudWatch could not be read: {unhealthy.error.why}"))
+        return replace(base, what=f"no {which} is degraded", unknown=not findings, why=why)
     unhealthy_ids = unhealthy.value & {hsm.hsm_id for hsm in remaining}
     findings += [f"CloudWatch reports {hsm_id} as unhealthy" for hsm_id in sorted(unhealthy_ids)]
     return replace(base, holds=not findings, why=", ".join(findings))
