@@ -147,34 +147,33 @@ class ClientAdmissions(Service):
         will_be_admitted = bool(new_peers) and (
             not origins or any(is_admitted(origin, new_peers or ()) for origin in origins)
         )
-        yield from self._network_warnings(cluster, host, will_be_admitted=will_be_admitted)
-        if host not in self.connection.host_names(cluster, [host]):
-            add = own_section(self.context, cluster, self.account.described).command({"clients": host}, add=True)
-            yield f"other commands use {host} for this cluster only after: " + add
-
-    def _network_warnings(self, cluster: Cluster, host: str, *, will_be_admitted: bool) -> Iterator[str]:
-        """What `net explain` finds in the way, one finding for each fix; or that it could not tell."""
-        source = next((entry.source for entry in self.context.clients if entry.name == host), "")
-        if not source:
-            return
-        client = named_client(source, host)
-        ends = Endpoints(cluster=without_absent_hsms(cluster), clients=(client,), families=client.families or (4,))
-        unchecked = f"could not check the network between {host} and the HSMs"
-        try:
-            collection = self.use(NetCollector).collect(ends)
-            inquiry = load(collection.document)
-        except HsmctlError as error:
-            yield f"{unchecked}: {error}"
-            return
-        pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
-        by_fix = {finding.fix: finding for pair in pairs for finding in pair.findings if finding.blocks}
-        obstacles = list(by_fix.values())
+        obstacles, unread = self._obstacles(cluster, host)
         if will_be_admitted:
             obstacles = [finding for finding in obstacles if finding.code is not FindingCode.SG_INGRESS_NO_MATCH]
         for finding in obstacles[:_MOST_OBSTACLES]:
             yield f"{host} will not connect: {_sentence(finding)}; fix: " + finding.fix
-        if collection.holes and not obstacles:
-            yield f"{unchecked}: {collection.holes[0].action}: {collection.holes[0].why}"
+        if unread and not obstacles:
+            yield f"could not check the network between {host} and the HSMs: {unread}"
+        if host not in self.connection.host_names(cluster, [host]):
+            add = own_section(self.context, cluster, self.account.described).command({"clients": host}, add=True)
+            yield f"other commands use {host} for this cluster only after: " + add
+
+    def _obstacles(self, cluster: Cluster, host: str) -> tuple[list[NetFinding], str]:
+        """What `net explain` finds in the way, one finding for each fix, and why it could not read everything."""
+        source = next((entry.source for entry in self.context.clients if entry.name == host), "")
+        if not source:
+            return [], ""
+        client = named_client(source, host)
+        ends = Endpoints(cluster=without_absent_hsms(cluster), clients=(client,), families=client.families or (4,))
+        try:
+            collection = self.use(NetCollector).collect(ends)
+            inquiry = load(collection.document)
+        except HsmctlError as error:
+            return [], str(error)
+        pairs = explain(replace(inquiry, families=ends.families, asked=None)).pairs
+        by_fix = {finding.fix: finding for pair in pairs for finding in pair.findings if finding.blocks}
+        unread = next((f"{hole.action}: {hole.why}" for hole in collection.holes), "")
+        return list(by_fix.values()), unread
 
     def _admit(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = AdmissionInputs.of(step.inputs)
@@ -208,7 +207,7 @@ class ClientAdmissions(Service):
         connects, says, fix = self._test(cluster, host)
         if connects:
             return {"cluster_id": inputs.cluster, "client": host, "connection": says}
-        obstacles = self._obstacles(cluster, host)
+        obstacles, _unread = self._obstacles(cluster, host)
         if obstacles:
             says = "; ".join(map(_sentence, obstacles[:_MOST_OBSTACLES]))
             details = Command("net explain", cluster=inputs.cluster, options={"--client": host})
