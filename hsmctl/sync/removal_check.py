@@ -144,6 +144,8 @@ class _Search:
             *copies_at_risk(at_risk, report, self._leaving, began),
             *unlisted_copies(self._open_problems(report), report.evidence, self._leaving, self._service.clock.now()),
         ]
+        if self._lists_keys and not self._failure:  # only the counts can show a key that nobody lists
+            self._failure = report.evidence.failures.get(EvidenceLevel.CONTROL, "")
         return RemovalRisks(
             copies=tuple(dict.fromkeys(copies)),
             basis=self._basis(report),
