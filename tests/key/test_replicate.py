@@ -2,90 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.aws.memory_aws import FakePlane
-from support.command_run import Ran, hsmctl
-from support.host.memory_clients import MemoryCluster, MemoryConsole, MemoryConsoles, MemorySession, Stored
+from support.host.memory_clients import MemoryConsole
+from support.key.clones import CLONE, ME, Clones, key
 from support.key.missing_keys import missing, report
-from support.world import CLUSTER, HSMS, World, three_hsms
+from support.world import CLUSTER, HSMS, World
 
 from hsmctl.aws.cluster import Certificates
-from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import Role
-from hsmctl.token.login import Login
 
-AWAY = ("127.17.1.10", "127.17.2.10", "127.17.3.10")
-CLONE = "cluster-b2b3c4d5e6f"
-ME = "crypto_user"
 HALVES = ((1, "private"), (2, "public"))
-
-
-def key(number: int, label: str, owner: str = ME, shared: str = "", **more: object) -> ReportedKey:
-    reference = f"0x{number:x}"
-    usual = {"object_class": "secret-key", "key_type": "aes", "check_value": reference, "coverage": "full"}
-    return ReportedKey(
-        reference=reference,
-        label=label,
-        owners={owner: "full"},
-        shared={shared: "full"} if shared else {},
-        attributes={"key-reference": reference, "label": label, "id": "0x"},
-        **usual | more,
-    )
-
-
-class Clones(MemoryConsoles):
-    """One client host that reaches a cluster and its clone in another region."""
-
-    arrives = True
-    """Whether a key that is sent reaches the clone."""
-
-    def __init__(self, world: World, folder: Path) -> None:
-        super().__init__(world.consoles.cluster)
-        self.clone, self.sent, self.lost_at = MemoryCluster(HSMS, AWAY), list[str](), ""
-        self.world, self._folder, world.consoles = world, folder, self
-        source = replace(three_hsms(), certificates=Certificates(cluster="certificate"))
-        world.plane.held[CLUSTER] = source
-        hsms = tuple(replace(hsm, address=address) for hsm, address in zip(source.hsms, AWAY, strict=True))
-        self.away = FakePlane(replace(source, cluster_id=CLONE, region="eu-west-1", hsms=hsms))
-        world.aws.regions = lambda: ["eu-west-1"]
-        world.aws.plane_in = lambda *_: self.away
-        self.cluster.each(lambda users: users.update(alice=Stored("crypto-user", "hers")))
-
-    def copy(self, *words: str) -> Ran:
-        return self.run("key", "copy", "--replicate", "--from", CLUSTER, "--to", CLONE, *words)
-
-    def run(self, *words: str) -> Ran:
-        return hsmctl(self.world, *words, folder=self._folder)
-
-    @contextmanager
-    def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[MemoryConsole]:
-        console = MemoryConsole(self.clone if cluster_id == CLONE else self.cluster, cluster_id, host)
-        console.join = self._join
-        yield console
-
-    def _join(self, session: MemorySession, login: Login, role: Role) -> None:
-        def user(name: str, *_: str) -> None:
-            assert role is Role.ADMIN
-            self.sent.append(name)
-            self.clone.each(lambda users: users.update({name: self.cluster.users[HSMS[0]][name]}))
-
-        def one_key(reference: str, *_: str) -> None:
-            (found,) = (each for each in self.cluster.keys if each.reference == reference)
-            assert role is Role.ADMIN or login.user in found.owners
-            assert {*found.owners, *found.shared} <= self.clone.users[HSMS[0]].keys()
-            self.sent.append(found.label)
-            if self.arrives:
-                self.clone.keys += (found,)
-            if found.label == self.lost_at:
-                raise Unreachable("key replicate", "the connection closed before the result arrived")
-
-        session.replicate_user, session.replicate_key = user, one_key
 
 
 @pytest.fixture

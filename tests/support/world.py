@@ -217,6 +217,7 @@ class World:
     def __post_init__(self) -> None:
         self.aws = FakeAws(self.plane)
         self.tokens = FakeTokens(dict.fromkeys(HSMS, self.keys))
+        self.backups = FakeBackups(self.plane)
         self.faults = FakeFaults()
         self.lab = FakeLab(self.plane, self.faults)
         self.history = MemoryHistory()
@@ -268,7 +269,7 @@ class World:
             AwsAuditLog: self.audit,
             AwsClusterEdits: FakeEdits(self.plane),
             AwsClusterPlacement: FakeGrounds(),
-            AwsBackups: FakeBackups(self.plane),
+            AwsBackups: self.backups,
             **dict.fromkeys((AwsAccountAccess, AwsAccountRecords, AwsVpcSettings), self.account),
             **dict.fromkeys((AwsRecoveryAccount, AwsClusterGroups, HostDrillFiles), self.recovery),
             AwsNetwork: self.network,
