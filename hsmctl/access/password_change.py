@@ -127,7 +127,7 @@ class PasswordChanges(Service):
             return replace(plan, warnings=(*plan.warnings, warning))
         return plan
 
-    def _readable(self, place: str, name: str, cluster: Cluster) -> Secret | None:
+    def _readable(self, place: str, name: str, cluster: Cluster | str) -> Secret | None:
         """None if the place holds no password. A store that does not answer now may answer when it is set."""
         if place:
             with suppress(Conflict, UsageError):
