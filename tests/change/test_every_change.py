@@ -1,0 +1,219 @@
+"""Two sweeps over every verb that changes something.
+
+No change goes on because a read has failed. Each read of AWS, a host or a token fails in turn. The command must then
+refuse with nothing changed, stop so that it can be continued, or reach the usual state and say what it could not check.
+A change that a check refuses must stay refused.
+
+What one command has stored, every other can read. All readers of the journal run over the records of all those verbs.
+"""
+
+import json
+import re
+import shlex
+from datetime import timedelta
+
+import click
+import pytest
+from cli.test_read_only import CHANGES, command_lines
+from hsmctl.screens.state.cluster_progress import read_progress
+from hsmctl.screens.state.events import read_events
+from hsmctl.screens.views.log import _records as log_records
+from support.changes.failing_reads import Failure
+from support.changes.full_journal import ROOT, FullJournal, closed, interrupted, reading_lines
+from support.changes.judge import Trials
+from support.changes.scenes import READING_SCENES, SCENES, RealTokens, Scene, run
+from support.command_run import hsmctl
+from support.kms.kms_world import KmsWorld
+from support.state.team_world import TeamWorld
+from support.world import CLUSTER, NOW, MemoryJournal, World, lab_context
+
+from hsmctl.app.plans import _PLAYBOOKS, playbook_of
+from hsmctl.app.root import root
+from hsmctl.base.errors import ExitCode
+from hsmctl.change.rules.operation import operations
+
+NOT_NEEDED = {
+    r"^backup .*plane.clusters\(\) #1: it went on": "it is started early for every verb, and these do not wait for it",
+    r"^cluster scale .*silently.*\.last_counts": "it only chooses the HSM; the check of the counts reads them again",
+    r"^(client add|hsm|cluster scale) .*AwsNetwork.read.*silently": "no network can be read here, and the plan says so",
+    r"^key rotate .*silently.*(key_coverage\.|console_chooser\.open)": "the next step checks the coverage",
+    r"^(hsm|cluster scale) .*\.(quorum|anchors)\(.*silently": "the check for a last copy is about keys and users",
+    r"^user delete .*silently.*(key_listing|read_secret)": "the user's own listing, or AWS's count, shows its keys",
+}
+"""The reads that a change may go on without, as patterns of the scene and the judge's complaint, and why."""
+TOLERATED = r"^hsm add: unhealthy .*HsmUnhealthy"
+"""An HSM can be added while CloudWatch stays down: its state in AWS is checked, and the plan says what is not."""
+OPENING_READS = (
+    "aws.identity.caller",
+    "aws.plane.clusters",
+    "AwsCloudTrail.of_service",
+    "AwsCloudTrail.of_operation",
+    "consoles.open",
+    "consoles.open.configuration",
+    "consoles.open.trusted_ca",
+    "consoles.open.hsms",
+    "consoles.open.quorum",
+    "consoles.open.login",
+    "secretsmanager.get_secret_value",
+)
+STEPS_WITHOUT_SCENE = {
+    *("check-ca", "check-restored-ca", "export-csr", "set-up-other-client", "copy-lab-keys", "check-password"),
+    *("install-key-packages", "edit-client-addresses", "make-quorum-key", "check-kms-key", "move-key-store"),
+    *("request-certificate", "store-certificate"),
+}
+"""They need a real host, CA or cluster that was restored; a new kind of step gets a scene instead."""
+OTHER_READERS = (
+    # They read a file, in a test of their own.
+    "hsmctl/app/team.py",
+    "hsmctl/state/shared_state.py",
+    # They hand the records to a function that is tried here.
+    "screens/views/log.py",
+    "screens/views/backups.py",
+    # No scene comes to them. They read no inputs of steps.
+    "hsmctl/access/password_rotation.py: operations =",
+    "hsmctl/app/completion_names.py",
+    "hsmctl/initialization/cluster_up.py",
+    "hsmctl/integration/inspection.py",
+)
+
+
+@pytest.fixture(scope="module")
+def all_trials(tmp_path_factory):
+    """Gives the trials of a scene."""
+    made = {}
+
+    def trials_of(scene: Scene) -> Trials:
+        if scene not in made:
+            made[scene] = Trials(scene, tmp_path_factory.mktemp("scene"))
+        return made[scene]
+
+    with RealTokens.opened(tmp_path_factory.mktemp("tokens")):
+        yield trials_of
+
+
+def faults(trials: Trials, reads, failure: Failure) -> list[str]:
+    allowed = [*NOT_NEEDED, *([TOLERATED] if failure is Failure.LASTING else [])]
+    complaints = [f"{trials.scene} | {fault}" for read in reads if (fault := trials.fault(read, failure))]
+    return [text for text in complaints if not any(re.search(pattern, text, re.DOTALL) for pattern in allowed)]
+
+
+def first_faults(scenes_trials, failure: Failure, group_of) -> list[str]:
+    """The short form: of each group of reads, only the first one fails."""
+    tried = set()
+    found = []
+    for trials in scenes_trials:
+        reads = {group_of(trials, read): read for read in reversed(trials.reads)}
+        found += faults(trials, [read for group, read in reads.items() if group not in tried], failure)
+        tried.update(reads)
+    return found
+
+
+def reading_function(trials: Trials, read) -> tuple:
+    return read.name, trials.usual.callers[read][:1]
+
+
+def guard_and_kind(trials: Trials, read) -> tuple:
+    """Nearly every command begins with the same reads; they are tried once."""
+    is_opening = read.name in OPENING_READS
+    return read.name, read.target, "" if is_opening else trials.scene.refusal
+
+
+def command_of(line: str) -> click.Command:
+    command = root
+    words = iter(shlex.split(line))
+    while isinstance(command, click.Group):
+        command = command.get_command(click.Context(command), next(words))
+    return command
+
+
+def test_every_verb_that_changes_something_has_a_scene_in_which_it_succeeds():
+    """`tests/cli/test_read_only.py` keeps CHANGES complete. An alias runs the same function."""
+    tried = {command_of(scene.line).callback for scene in SCENES if not scene.refusal}
+    assert [verb for verb, _ in command_lines(CHANGES) if command_of(verb).callback not in tried] == []
+
+
+def test_a_refused_change_stays_refused_while_a_kind_of_read_fails(all_trials):
+    """Each kind of read is tried in the first scene that has it, for each reason of a refusal."""
+    scenes = [scene for scene in SCENES if scene.refusal]
+    found = first_faults(map(all_trials, scenes), Failure.LASTING, guard_and_kind)
+    assert not found, "\n\n".join(found)
+
+
+def test_each_function_that_reads_fails_once(all_trials):
+    scenes = [scene for scene in SCENES if not scene.refusal]
+    found = first_faults(map(all_trials, scenes), Failure.LOST, reading_function)
+    assert not found, "\n\n".join(found)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scene", SCENES, ids=str)
+def test_every_read_fails_in_every_way(all_trials, scene):
+    trials = all_trials(scene)
+    failures = list(Failure) if scene.refusal else [Failure.LOST, Failure.REFUSED]
+    found = [fault for failure in failures for fault in faults(trials, trials.reads, failure)]
+    assert not found, "\n\n".join(found)
+
+
+@pytest.fixture(scope="module")
+def records(all_trials):
+    """What the releases and all scenes have written, with one operation of each kind."""
+    paths = sorted((ROOT / "tests/data/state").rglob("journal.jsonl"))
+    released = [json.loads(line) for path in paths for line in path.read_text().splitlines()]
+    written = released + [record for scene in SCENES if not scene.refusal for record in all_trials(scene).records]
+    by_kind = {(each.plan.noun, *(step.action for step in each.plan.steps)): each for each in operations(written)}
+    kept_ids = {None, *(operation.operation_id for operation in by_kind.values())}
+    return [record for record in written if record.get("operation") in kept_ids]
+
+
+def test_the_journal_has_every_kind_of_step(records, tmp_path):
+    connection = KmsWorld(tmp_path).hsmctl()
+    known = {action for noun in _PLAYBOOKS for action in playbook_of(connection, noun).runners}
+    stored = {step.action for operation in operations(records) for step in operation.plan.steps}
+    assert not known - stored - STEPS_WITHOUT_SCENE
+
+
+def unreadable(scenes, journal, folder, read_from) -> list[str]:
+    """What goes wrong when these scenes run with this journal before their own."""
+    found = []
+    for number, scene in enumerate(scenes):
+        with scene.set_up(folder / str(number)) as world:
+            world.journal = FullJournal(journal, world.journal, read_from)
+            ran = run(world, scene.line)
+        if ran.code == ExitCode.BUG or "stored step cannot be read" in ran.out + ran.err:
+            found.append(f"{scene}: exit {ran.code}: {(ran.out + ran.err)[-500:]}")
+    return found
+
+
+def test_every_reader_of_the_journal_reads_every_kind_of_operation(records, tmp_path):
+    read_from = set()
+    journal = closed(records)
+    found = unreadable(READING_SCENES, journal, tmp_path, read_from)
+    assert not found, "\n\n".join(found)
+
+    world = World(journal=FullJournal(journal, MemoryJournal(), read_from))
+    connection = world.hsmctl()
+    assert read_events(connection, CLUSTER, NOW - timedelta(days=1), NOW + timedelta(days=1), 10).happenings
+    assert read_progress(connection, CLUSTER, ())
+    assert len(log_records(journal)) == len(journal)
+    unread = [text for line, text in reading_lines().items() if line not in read_from]
+    assert not [text for text in unread if not text.startswith(OTHER_READERS)], "\n".join(unread)
+
+
+def test_a_file_with_every_kind_of_operation_is_verified_and_joins_a_team(records, tmp_path):
+    lines = (json.dumps({**record, "v": 1}) + "\n" for record in records + interrupted(records))
+    (tmp_path / "journal.jsonl").write_text("".join(lines))
+    world = TeamWorld()
+    verdict = hsmctl(world, "journal", "verify", "-o", "json", context=lab_context(), folder=tmp_path).document
+    assert verdict["data"]["records"] > len(records)
+    ran = hsmctl(world, "operation", "list", "--all", folder=tmp_path)
+    assert ran.code == ExitCode.OK, ran.err
+    assert "drill" in ran.out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("left_open", [False, True])
+def test_every_verb_reads_operations_that_stopped_at_any_kind_of_step(records, tmp_path, left_open):
+    journal = records + interrupted(records)
+    scenes = dict.fromkeys(scene for scene in (*READING_SCENES, *SCENES) if not scene.refusal)
+    found = unreadable(scenes, journal if left_open else closed(journal), tmp_path, set())
+    assert not found, "\n\n".join(found)
