@@ -64,6 +64,10 @@ context.prod.password.ssm = "/hsm/app"  # c2
 [ui.keys]
 refresh = "f5"  # c5
 """
+ONE_LINE = """\
+[context]  # c1
+prod = { region = "eu-central-1", passwords.ann = { file = "ann.pin" } }  # c2
+"""
 TEXT = st.text("ab #'\"\\é=[]", min_size=1, max_size=6).filter(lambda text: text == text.strip()).map(lambda t: (t, t))
 SOURCE = st.sampled_from([("prompt", {"prompt": True}), ("keyring:a/b", {"keyring": ["a", "b"]})])
 NAMES = st.lists(st.sampled_from(["ann", "bob", "cy"]), unique=True).map(lambda names: (",".join(names), names))
@@ -103,7 +107,9 @@ def flat(table, above=()):
 
 
 @settings(max_examples=60)
-@given(st.sampled_from([SECTIONS, INLINE, DOTTED]), st.sampled_from(["\n", "\r\n"]), st.lists(STEPS, max_size=10))
+@given(
+    st.sampled_from([SECTIONS, INLINE, DOTTED, ONE_LINE]), st.sampled_from(["\n", "\r\n"]), st.lists(STEPS, max_size=10)
+)
 def test_any_sequence_of_changes_keeps_the_comments_and_loads_as_expected(tmp_path_factory, text, line_end, steps):
     file = ConfigFile(tmp_path_factory.getbasetemp() / "config.toml", text.replace("\n", line_end))
     others = tomllib.loads(text)

@@ -113,7 +113,7 @@ def test_connect_to_an_existing_cluster(lab: Rehearsal) -> None:
         "first-look.toml",
     )
     answers = "--host app1=app1.internal --password-source app=secretsmanager:hsm/app --test-passwords"
-    assert "No differences found" in page.type(f"hsmctl config setup {answers} --ssh-config .ssh/config").text
+    assert "No differences found" in page.type(f"hsmctl config setup {answers} --emulator").text
     results = page.follow()
     assert "No problems in 1 cluster" in results["hsmctl status"].text
     assert json.loads((lab.folder / "report.json").read_text())["environment"] == "lab"

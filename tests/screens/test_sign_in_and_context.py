@@ -14,7 +14,7 @@ from support.screens.stage import staged
 from support.world import World
 
 from hsmctl.aws.mfa_codes import MFA_CODES
-from hsmctl.base.errors import Conflict, TimedOut, UsageError
+from hsmctl.base.errors import TimedOut, UsageError
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings.loader import read
 from hsmctl.connection import Connection
@@ -86,7 +86,9 @@ def test_what_is_saved_is_what_is_used_and_the_rest_of_the_file_stays(tmp_path, 
     context = completed(read(path)["prod"], TYPED, path)
     assert read(path)[context.name] == context
     assert (is_incomplete(context), context.protect, context.clients[0].user) == (False, True, "ec2-user")
-    assert rest in path.read_bytes().decode()
+    old_lines = rest.splitlines(keepends=True)
+    lines = path.read_bytes().decode().splitlines(keepends=True)
+    assert [line for line in lines if line in old_lines][: len(old_lines)] == old_lines
     assert read(path)["prod"].read_only is (read_only == "true")
 
 
@@ -116,9 +118,7 @@ def test_a_screen_advises_no_option_that_it_lacks():
     assert "in a shell" in error_text(TimedOut("AWS", "timed out", "increase --timeout"))
 
 
-def test_a_file_that_cannot_be_edited_stays(tmp_path):
-    text = f'context = {{ prod = {{ region = "{REGION}" }} }}\n'
-    path = saved(tmp_path, text)
-    with pytest.raises(Conflict, match="cannot be edited"):
-        completed(read(path)["prod"], TYPED, path)
-    assert path.read_text() == text
+def test_a_context_on_one_line_is_completed(tmp_path):
+    path = saved(tmp_path, f'context = {{ prod = {{ region = "{REGION}" }} }}\n')
+    context = completed(read(path)["prod"], TYPED, path)
+    assert read(path)["prod"] == context

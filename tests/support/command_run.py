@@ -16,7 +16,7 @@ from typing import Any
 from support.world import World
 
 from hsmctl.app.root import run
-from hsmctl.base.settings import Context
+from hsmctl.base.settings import Context, Settings
 from hsmctl.connection import Connection
 
 _OURS = tempfile.mkdtemp(prefix="hsmctl-tests-")
@@ -83,7 +83,9 @@ def hsmctl(
     stdout, stderr = (Screen(terminal=terminal, encoding=encoding) for _ in range(2))
     variables = {"HSMCTL_STATE_HOME": str(folder), "HSMCTL_CONFIG": str(folder / "config.toml"), **(environ or {})}
 
-    def connect(*_: object) -> Connection:
+    def connect(settings: Settings, _: object) -> Connection:
+        if "setup" in arguments:  # it makes its own context
+            return world.hsmctl(settings.context, folder=folder)
         return world.hsmctl(context, folder=folder)
 
     with redirect_stdout(stdout), redirect_stderr(stderr):

@@ -250,7 +250,7 @@ def _change_item(container: Any, path: KeyPath, value: object) -> None:  # noqa:
     if rest and exists:
         _change_item(container[key], tuple(rest), value)
     elif rest:
-        _change_item(container, path[:-1], {path[-1]: value})
+        _change_item(container, path[:-1], [value] if isinstance(path[-1], int) else {path[-1]: value})
     elif value is None:
         del container[key]
     elif isinstance(key, int) and not exists:
