@@ -42,6 +42,7 @@ from hsmctl.host.rules.mtls import (
 )
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import ADMIN_NAME, FULL
+from hsmctl.sync.evidence_check import EvidenceChecks
 
 if TYPE_CHECKING:
     from hsmctl.access.io.client_certificate import ClientCertificates
@@ -187,7 +188,7 @@ class MutualTls(AdminPlans):
         """Plan to remove a trust anchor.
 
         Raises:
-            Conflict: there is no such anchor.
+            Conflict: there is no such anchor, or it is the only one and mTLS is enforced.
         """
         references = [anchor.reference for anchor in self._anchors(cluster, access.host)]
         if reference not in references:
@@ -198,7 +199,23 @@ class MutualTls(AdminPlans):
             )
         says = f"deregister trust anchor {reference}"
         step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, ReferenceInputs(reference=reference))
-        return self._plan(cluster, access, says, (step,), _EFFECTS)
+        warnings = self._check_last_anchor(cluster) if len(references) == 1 else ()
+        return self._plan(cluster, access, says, (step,), _EFFECTS, warnings)
+
+    def _check_last_anchor(self, cluster: Cluster) -> tuple[str, ...]:
+        """Refuse to take the only trust anchor while mTLS is enforced; returns a warning if that is not known."""
+        enforcement = self.use(EvidenceChecks).policies(cluster, may_prompt=False).enforcement
+        if enforcement == MtlsEnforcement.NONE:
+            return ()
+        effect = "without a trust anchor nobody could connect, not even an admin"
+        release = Command("mtls release", cluster=cluster.cluster_id)
+        if not enforcement:
+            return (f"whether mTLS is enforced could not be read; if it is, {effect}. Run this first: " + release,)
+        raise Conflict(
+            "cannot deregister the only trust anchor",
+            f"mTLS is enforced, so {effect}",
+            "register another one and give the clients certificates of it, or run: " + release,
+        )
 
     def plan_enforce(
         self, cluster: Cluster, access: AdminAccess, level: MtlsEnforcement, sources: Precondition

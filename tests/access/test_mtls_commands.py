@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from support.command_run import Ran, hsmctl
 from support.initialization import certificates
+from support.sync.applications import context_with_passwords
 from support.world import CLUSTER, HSMS, NOW, World
 
 from hsmctl.aws.key_store import KeyStore
@@ -116,3 +117,16 @@ def test_an_anchor_is_taken_away_by_its_reference(tmp_path: Path) -> None:
     assert hsmctl(world, *words, "0x09", "--confirm", END, folder=tmp_path).code == ExitCode.CONFLICT
     assert hsmctl(world, *words, "0x01", "--confirm", END, folder=tmp_path).code == ExitCode.OK
     assert world.consoles.cluster.anchors == {}
+
+
+def test_the_only_anchor_stays_while_mtls_is_enforced(tmp_path: Path) -> None:
+    world = ready()
+    words = ("mtls", "deregister", "0x01", "--dry-run")
+    context = context_with_passwords(tmp_path)
+    assert "nobody could connect" not in hsmctl(world, *words, folder=tmp_path, context=context).out
+    world.consoles.cluster.enforced = "cluster"
+    refused = hsmctl(world, *words, folder=tmp_path, context=context)
+    assert refused.code == ExitCode.CONFLICT
+    assert "hsmctl mtls release" in refused.err
+    without_password = hsmctl(world, *words, folder=tmp_path, context=replace(context, user="", password=None))
+    assert "whether mTLS is enforced could not be read" in without_password.out
