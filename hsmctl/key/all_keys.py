@@ -21,18 +21,17 @@ from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.cluster_keys import matching, token_fingerprint
 from hsmctl.key.keys import Keys, Listing
-from hsmctl.key.rules.all_keys import UNREADABLE_FIX, AllKeys
+from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_of
+from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import KeyListing
-from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.replicas import NoLibrary
-from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Inventory, Replica
 
-_KEY_CLASSES = (ObjectClass.SECRET, ObjectClass.PRIVATE, ObjectClass.PUBLIC)
 _CLOSING_SECONDS = 1.0
 """The time after its deadline in which a listing hands over what it has."""
 
@@ -49,7 +48,7 @@ class AllKeyListings(Service):
         if not replicas or not all(replica.cluster_id for replica in replicas):
             listing = self.use(Keys).list(replicas, seconds=seconds, skip_unreadable=True)
             if not listing.replica.cluster_id:
-                return AllKeys(replica=listing.replica, inventory=listing.inventory)
+                return visible_keys(listing)
             return self._with_other_users(listing, self.clock.monotonic() + seconds, may_prompt=may_prompt)
         first = replicas[0]
         if may_prompt and not first.user and self.connection.host_names(first.cluster_id):
@@ -74,31 +73,11 @@ class AllKeyListings(Service):
 
     def _with_other_users(self, listing: Listing, deadline: float, *, may_prompt: bool) -> AllKeys:
         """Add what cloudhsm-cli lists. If it cannot be asked, the cluster's other users are unknown."""
-        replica = listing.replica
-        inventory = listing.inventory
-        user = inventory.user.lower()
-        unlisted = None
-        reports: Reports | Doubt
         try:
-            reported = self._reported(replica, deadline, may_prompt=may_prompt, has_login=True)
+            reported = self._reported(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
         except HsmctlError as error:
-            reported = KeyListing(counted_keys=self._counted_keys(replica, inventory))
-            reports = _not_reported(error)
-        else:
-            unlisted = [other for other in reported.unlisted if other.user != user]
-            reports = reports_of(reported.keys)
-            if not reported.listed_by and user in reported.errors:
-                reports = _not_reported(reported.errors[user])
-        if inventory.gap and unlisted is not None:
-            reason = UnlistedReason.PARTLY_LISTED
-            unlisted.append(UnlistedUser(user=user, reason=reason, why=inventory.gap, fix=UNREADABLE_FIX))
-        keys = _joined(inventory.keys, user, reported)
-        counted_keys = reported.counted_keys
-        if inventory.total is not None:  # more recent than AWS's count
-            counted_keys = inventory.total - len(inventory.keys) + _key_count(inventory.keys)
-        listed_by = tuple(dict.fromkeys((user, *reported.listed_by)))
-        scope = KeyScope.of(_key_count(keys), listed_by, unlisted, counted_keys)
-        return AllKeys(replica=replica, inventory=replace(inventory, keys=keys), scope=scope, reports=reports)
+            return replace(visible_keys(listing, self.counted_keys(listing)), reports=_not_reported(error))
+        return with_reported_keys(listing, reported)
 
     def _without_token(self, replica: Replica, error: HsmctlError, deadline: float, *, may_prompt: bool) -> AllKeys:
         """The keys that cloudhsm-cli lists alone; raises the token's `error` if it lists nobody's."""
@@ -131,15 +110,42 @@ class AllKeyListings(Service):
         )
         return within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
 
-    def _counted_keys(self, replica: Replica, inventory: Inventory) -> int | None:
-        """AWS's count, if it is needed and the context reaches AWS."""
-        if inventory.total is None and not has_only_tokens(self.context):
+    def counted_keys(self, listing: Listing) -> int | None:
+        """AWS's count, if the token has told none and the context reaches AWS."""
+        if listing.inventory.total is None and not has_only_tokens(self.context):
             with suppress(HsmctlError):
-                return self.use(KeyListings).counted_keys(self._cluster(replica))
+                return self.use(KeyListings).counted_keys(self._cluster(listing.replica))
         return None
 
     def _cluster(self, replica: Replica) -> Cluster:
         return self.account.anywhere(replica.cluster_id)
+
+
+def visible_keys(listing: Listing, counted_keys: int | None = None) -> AllKeys:
+    """The keys of a token's own user, where nothing is known of other users."""
+    inventory = listing.inventory
+    if not listing.replica.cluster_id:
+        return AllKeys(replica=listing.replica, inventory=inventory)
+    scope = token_scope(inventory, counted_keys=counted_keys)
+    return AllKeys(replica=listing.replica, inventory=inventory, scope=scope)
+
+
+def with_reported_keys(listing: Listing, reported: KeyListing) -> AllKeys:
+    """The keys of a token's own user with their owners, and those that cloudhsm-cli has listed as other users."""
+    inventory = listing.inventory
+    user = inventory.user.lower()
+    reports: Reports | Doubt = reports_of(reported.keys)
+    if not reported.listed_by and user in reported.errors:
+        reports = _not_reported(reported.errors[user])
+    joined = replace(inventory, keys=_joined(inventory.keys, user, reported))
+    scope = token_scope(
+        inventory,
+        reported.unlisted,
+        counted_keys=reported.counted_keys,
+        listed_by=reported.listed_by,
+        further_keys=joined.key_count - inventory.key_count,
+    )
+    return AllKeys(replica=listing.replica, inventory=joined, scope=scope, reports=reports)
 
 
 def _joined(own_keys: Sequence[Key], user: str, reported: KeyListing) -> tuple[Key, ...]:
@@ -150,12 +156,11 @@ def _joined(own_keys: Sequence[Key], user: str, reported: KeyListing) -> tuple[K
     for report in reported.keys:
         is_seen = reported.lister[report.reference] == user
         if user not in reported.listed_by:  # cloudhsm-cli has failed for this user
-            is_visible = report.object_class == ObjectClass.PUBLIC or user in (*report.owners, *report.shared)
-            is_seen = is_visible and as_key(report).identity in own_identities
+            is_seen = report.is_visible_to(user) and as_key(report).identity in own_identities
         if is_seen:
             seen_reports.append(report)
         elif report.token:
-            other_keys.append(_as_listed(report, reported.lister[report.reference]))
+            other_keys.append(as_listed(report, reported.lister[report.reference]))
     reports = reports_of(seen_reports)
     return (*(_with_owner(key, reports) for key in own_keys), *other_keys)
 
@@ -167,7 +172,7 @@ def _with_owner(key: Key, reports: Reports) -> Key:
     return key
 
 
-def _as_listed(report: ReportedKey, lister: str) -> Key:
+def as_listed(report: ReportedKey, lister: str) -> Key:
     """A reported key as its owner's token would list it. An attribute in which HSMs differ is unknown."""
     key = as_key(report)
     return replace(
@@ -176,10 +181,6 @@ def _as_listed(report: ReportedKey, lister: str) -> Key:
         material=token_fingerprint(report) or key.material,
         unknown=frozenset(name.replace("-", "_") for name in report.differing),
     )
-
-
-def _key_count(objects: Sequence[Key]) -> int:
-    return sum(key.identity.object_class in _KEY_CLASSES for key in objects)
 
 
 def _not_reported(error: HsmctlError) -> Doubt:

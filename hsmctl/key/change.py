@@ -282,7 +282,7 @@ class KeyChange(Service):
     ) -> Plan:
         """A plan for keys, of the cluster or of the token that answered."""
         return Plan(
-            title=title,
+            title=self.use(PlannedTokens).title(title, replica),
             region=scope.region,
             account=scope.account,
             made_at=self.clock.now(),

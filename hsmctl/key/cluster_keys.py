@@ -19,7 +19,7 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
-from hsmctl.key.rules.sharing import Reports, reports_of
+from hsmctl.key.rules.sharing import Reports, reports_about, reports_of
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.rules.key import Key, Material, MaterialKind, ObjectClass
@@ -125,7 +125,7 @@ def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
 
 def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
     """The reports that may be about a key."""
-    candidates = reports.get(key.identity, ())
+    candidates = reports_about(key, reports)
     if len(candidates) > 1:
         return [report for report in candidates if has_fingerprint(report, key.material)]
     return candidates

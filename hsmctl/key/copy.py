@@ -115,7 +115,7 @@ class KeyCopy(Service):
         labels = [(key.identity.object_class, key.identity.label) for key in objects]
         noun = "objects" if len(objects) > 1 else "object"
         return Plan(
-            title=f"copy {len(objects)} {noun} to {target.replica.name}",
+            title=self.use(PlannedTokens).title(f"copy {len(objects)} {noun} to {target.replica.name}", source.replica),
             region="",
             account=account,
             made_at=self.clock.now(),

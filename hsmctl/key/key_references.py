@@ -10,7 +10,7 @@ from hsmctl.connection import Service
 from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.sharing import reported_identity
-from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_name import KeyName, NoSuchKey
 from hsmctl.token.rules.pkcs11_uri import Uri, fingerprints_for_uris
 from hsmctl.token.rules.replica import Replica
 
@@ -45,9 +45,8 @@ class KeyReferences(Service):
         identity = reported_identity(reported[0]) if reported else None
         if identity is None:
             why = f"no key with this key-reference or label is visible to this user on {replica.cluster_id}"
-            raise Conflict(
-                f"no key {name.text}", why, Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
-            )
+            hint = Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
+            raise NoSuchKey(f"no key {name.text}", why, hint, name=name)
         namesakes = [key for key in keys if key.identity == identity]
         matches = [key for key in namesakes if len(namesakes) == 1 or has_fingerprint(reported[0], key.material)]
         if len(matches) != 1:

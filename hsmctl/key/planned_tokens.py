@@ -44,6 +44,12 @@ class PlannedTokens(Service):
         """The same for a cluster without a token."""
         return TokenInputs(name=replica.name, token=CLI_ADDRESS, user=replica.user).stored_as("on")
 
+    def title(self, text: str, replica: Replica) -> str:
+        """The title of a plan, which names a crypto user that was chosen instead of the cluster's own."""
+        if replica.user and replica.user != self.connection.context_of(replica.cluster_id).user.lower():
+            return f"{text} as {replica.user}"
+        return text
+
     def replica(self, inputs: Mapping[str, str], cluster_id: str | None, end: str = "on") -> Replica:
         """The replica of a step; it is not contacted.
 

@@ -148,7 +148,8 @@ class KeyRotation(Service):
             if access.wanted.has_quorum:
                 warning += " --bundle approve.json"
             plan = self.use(KeyChange).make_plan("", scope, replica, steps, preconditions, (warning,))
-        return replace(plan, title=f"rotate {old.identity} to {label}", warnings=(*access.warnings, *plan.warnings))
+        title = self.use(PlannedTokens).title(f"rotate {old.identity} to {label}", replica)
+        return replace(plan, title=title, warnings=(*access.warnings, *plan.warnings))
 
     def plan_in_place(self, scope: ChangeScope, name: KeyName, old_label: str, *, seconds: float) -> Plan:
         """Plan a rotation after which the new key has the old one's label, and the old key `old_label`.
@@ -203,7 +204,9 @@ class KeyRotation(Service):
         )
         return replace(
             rotation,
-            title=f"rotate {old} and rename the old key to {old_label}",
+            title=self.use(PlannedTokens).title(
+                f"rotate {old} and rename the old key to {old_label}", scope.replicas[0]
+            ),
             steps=(*rotation.steps, *take_over, *renaming.steps),
             preconditions=(free, *label_checks, *rotation.preconditions, *renaming.preconditions),
             warnings=(*rotation.warnings[:-1], warning),  # the last one advises to switch programs to the new label

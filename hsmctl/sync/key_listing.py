@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -145,11 +145,12 @@ class KeyListings(Service):
         *,
         deadline: float | None = None,
         after_listing: Callable[[CliSession], None] | None = None,
+        having: Mapping[str, str] | None = None,
     ) -> KeyListing:
         """List the keys on an open console, without AWS's count. `after_listing` reads more in each user's session.
 
         Several users list at the same time. At the `deadline`, a monotonic time, the keys of those that have finished
-        are returned, and no further user logs in.
+        are returned, and no further user logs in. `having` is a filter of `CliSession.keys`, to look for one key.
         """
         logins_by_user = {login.user.lower(): login for login in logins.logins}
         sessions = threading.Semaphore(_AT_ONCE)
@@ -159,7 +160,7 @@ class KeyListings(Service):
             with sessions:
                 if has_ended.is_set():
                     raise late(user).error
-                return self._keys_of(console, logins_by_user[user], after_listing)
+                return self._keys_of(console, logins_by_user[user], after_listing, having)
 
         until = deadline or self.clock.monotonic() + _NO_LIMIT_SECONDS
         try:
@@ -209,11 +210,17 @@ class KeyListings(Service):
         return UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why="its password is not stored", fix=fix)
 
     def _keys_of(
-        self, console: CliConsole, login: Login, after_listing: Callable[[CliSession], None] | None
+        self,
+        console: CliConsole,
+        login: Login,
+        after_listing: Callable[[CliSession], None] | None,
+        having: Mapping[str, str] | None,
     ) -> _UserKeys:
         user_keys = None
         try:
             with console.login(login, Role.CRYPTO_USER) as session:
+                if having:
+                    return _UserKeys(session.keys(having)[0], 0)
                 keys, total = listed_again(session, *session.keys(), self.connection)
                 user_keys = _UserKeys(keys, max(0, (total or 0) - len(keys)))
                 if after_listing:

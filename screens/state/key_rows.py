@@ -6,7 +6,8 @@ The time grows with the number of keys, so all of this runs on a thread.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
@@ -24,9 +25,11 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, UNKNOWN
-from hsmctl.key.cluster_keys import ClusterKeys, only_match
+from hsmctl.key.all_keys import AllKeyListings, visible_keys, with_reported_keys
+from hsmctl.key.cluster_keys import only_match
 from hsmctl.key.keys import Keys, Listing
 from hsmctl.key.linter import KeyLinter
+from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.key_age import KeyOrigins, ages_of
 from hsmctl.key.rules.key_conditions import KeyAge
 from hsmctl.key.rules.lint import KeyRecords, LintOptions, judge
@@ -34,12 +37,14 @@ from hsmctl.key.rules.lint_rules import Doubt, Violation
 from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause, Problem
+from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
+from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup, group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
-from hsmctl.token.rules.replica import Replica
 
 _LISTING_SECONDS = 20.0
 REPORT_SECONDS = 150.0
@@ -100,9 +105,9 @@ NOT_COMPARED = KeySync(Mark.REPORTED, "no findings", "")
 
 
 class CliListing(NamedTuple):
-    """What cloudhsm-cli reports of the keys."""
+    """What cloudhsm-cli reports of the keys of all crypto users."""
 
-    reports: Reports
+    listing: KeyListing
     connected: int
     """To how many HSMs its host was connected."""
 
@@ -119,11 +124,19 @@ class KeyRow(NamedTuple):
     reports: Sequence[ReportedKey | None]
     """What cloudhsm-cli reports of each half."""
     age: KeyAge | None = None
+    is_foreign: bool = False
+    """Whether only other crypto users than the token's own can see it."""
 
     @property
     def key(self) -> Key:
         """The key; of a pair, the private one."""
         return self.group.key
+
+    @property
+    def owner(self) -> str:
+        """The crypto user that owns it; empty if that is unknown."""
+        report = self.reports[0]
+        return report.owner if report else self.key.owner
 
     @property
     def halves(self) -> tuple[Key, ...]:
@@ -170,6 +183,8 @@ class KeyRows(NamedTuple):
     differing: int = 0
     left_out: int = 0
     """The certificates and data objects, if the check cannot see them."""
+    scope: KeyScope | None = None
+    """Whose keys they are; None for a token that is no cluster."""
 
 
 def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Listing:
@@ -200,14 +215,35 @@ def list_token_keys(connection: Connection, name: str) -> Listing:
     return connection.use(Keys).list([connection.token(name)], seconds=_LISTING_SECONDS)
 
 
-def read_reports(connection: Connection, replica: Replica) -> CliListing:
-    """Ask cloudhsm-cli for owners, sharing and quorum values.
+def read_reports(connection: Connection, listing: Listing) -> CliListing:
+    """Ask cloudhsm-cli for owners, sharing and quorum values, and for the keys of users whose password is stored.
 
     Raises:
         HsmctlError: it could not be asked.
     """
-    with connection.use(ClusterKeys).session(replica, REPORT_SECONDS) as (console, session):
-        return CliListing(reports_of(session.keys()[0]), len(console.hsms()))
+    cluster_id = listing.replica.cluster_id
+    listings = connection.use(KeyListings)
+    login = connection.login(listing.replica)
+    deadline = connection.clock.monotonic() + REPORT_SECONDS
+    with connection.console.open(cluster_id) as console:
+        connected = len(console.hsms())
+        logins = listings.logins(cluster_id, console.users(), first=login)
+        reported = listings.through(console, logins, deadline=deadline)
+    if not reported.listed_by:
+        raise reported.errors[login.user.lower()]
+    if reported.unlisted:
+        reported = replace(reported, counted_keys=connection.use(AllKeyListings).counted_keys(listing))
+    return CliListing(reported, connected)
+
+
+def keys_seen_by(user: str, rows: Sequence[KeyRow]) -> list[Key]:
+    """The objects among which a command finds its keys, if it logs in as this user; without one, as the token's own."""
+    keys: list[Key] = []
+    for row in rows:
+        report = row.reports[0]
+        is_seen = report.is_visible_to(user) if user and report else not row.is_foreign
+        keys += row.halves if is_seen else row.group.public
+    return keys
 
 
 def lint_mark(violation: Violation) -> Mark:
@@ -226,12 +262,14 @@ def key_rows(
     problems: Sequence[Problem] = (),
 ) -> KeyRows:
     """Join the listing with the last check and with cloudhsm-cli's reports. Keys that only other HSMs have count."""
-    keys = listing.inventory.keys
-    reports = cli.reports if cli else None
+    all_keys = with_reported_keys(listing, cli.listing) if cli else visible_keys(listing)
+    keys = all_keys.inventory.keys
+    user = all_keys.inventory.user.lower()
+    reports = None if isinstance(all_keys.reports, Doubt) else all_keys.reports
     hsm_ids: list[str] = []
     unchecked = NOT_COMPARED
     if cluster:
-        keys = (*keys, *_elsewhere(listing, check))
+        keys = (*keys, *_elsewhere(all_keys, check))
         hsm_ids = [hsm.hsm_id for hsm in cluster.hsms]
     if cluster or listing.replica.cluster_id:
         unchecked = _UNCHECKED
@@ -240,7 +278,7 @@ def key_rows(
     ages = {}
     if origins and not isinstance(origins, Doubt):
         ages = ages_of(keys, origins, now)
-    violations = _violations(listing, origins, reports, now)
+    violations = _violations(all_keys, origins, reports, now)
     evidence = check.coverage.evidence if check.coverage else None
     checked_reports: Reports = {}
     if evidence:
@@ -288,18 +326,21 @@ def key_rows(
         halves = group.key, *group.public
         half_reports = [only_match(half, reports or checked_reports) for half in halves]
         sync = min(map(sync_of, halves, half_reports), key=lambda half_sync: rank(half_sync.mark))
-        broken = [violation for half in halves for violation in violations.get((half.identity, half.material), ())]
+        broken = [violation for half in halves for violation in violations.get(_distinct(half), ())]
         broken.sort(key=lambda violation: rank(lint_mark(violation)))
         age = ages.get(group.key)
+        report = half_reports[0]
+        is_foreign = bool(report and report.owner and not report.is_visible_to(user))
+        row = KeyRow(group, sync.mark, sync.brief, sync, broken, half_reports, age, is_foreign)
         if broken and not sync.differs:
-            return KeyRow(group, lint_mark(broken[0]), _lint_words(broken[0]), sync, broken, half_reports, age)
-        return KeyRow(group, sync.mark, sync.brief, sync, broken, half_reports, age)
+            return row._replace(mark=lint_mark(broken[0]), status=_lint_words(broken[0]))
+        return row
 
     rows = sorted(map(row_of, group_pairs(keys)), key=_order)
     marks = Counter(row.mark for row in rows)
     kinds = Counter(row.kind for row in rows)
     left_out = sum(row.sync is _NOT_LISTED for row in rows)
-    return KeyRows(rows, marks, kinds, sum(row.sync.differs for row in rows), left_out)
+    return KeyRows(rows, marks, kinds, sum(row.sync.differs for row in rows), left_out, all_keys.scope)
 
 
 def _order(row: KeyRow) -> tuple[bool, int, bytes, str, bytes]:
@@ -315,20 +356,24 @@ def _lint_words(violation: Violation) -> str:
     return "no label"
 
 
+def _distinct(key: Key) -> Hashable:
+    """What tells a key from the others; lint may add attributes to it."""
+    return key.identity, key.material, key.owner
+
+
 def _violations(
-    listing: Listing, births: KeyOrigins | Doubt, reports: Reports | None, now: datetime
-) -> Mapping[tuple[Identity, object], Sequence[Violation]]:
+    all_keys: AllKeys, births: KeyOrigins | Doubt, reports: Reports | None, now: datetime
+) -> Mapping[Hashable, Sequence[Violation]]:
+    records = KeyRecords(now=now, births=births, user=all_keys.inventory.user.lower())
     if reports:
-        records = KeyRecords(now=now, births=births, reports=reports)
-    else:
-        records = KeyRecords(now=now, births=births)
+        records = replace(records, reports=reports)
     by_key = defaultdict(list)
-    for violation in judge(listing.inventory.keys, LintOptions(), records).findings:
-        by_key[violation.key.identity, violation.key.material].append(violation)
-    return dict(by_key)  # type: ignore[arg-type]
+    for violation in judge(all_keys.inventory.keys, LintOptions(), records).findings:
+        by_key[_distinct(violation.key)].append(violation)
+    return dict(by_key)
 
 
-def _elsewhere(listing: Listing, check: SyncCheck) -> Iterator[Key]:
+def _elsewhere(listing: AllKeys, check: SyncCheck) -> Iterator[Key]:
     """Yield the keys that the check missed on the listed HSM, and that it still lacks."""
     if check.judgement is None:
         return

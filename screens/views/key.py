@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import shlex
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import ClassVar
@@ -17,6 +18,7 @@ from hsmctl.screens.state.key_rows import (
     KeyRow,
     KeyRows,
     key_rows,
+    keys_seen_by,
     list_keys,
     list_token_keys,
     read_reports,
@@ -44,6 +46,7 @@ from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.row_filter import Condition, Filter
 from hsmctl.base.text_format import clock_time, counted
+from hsmctl.key.all_keys import visible_keys
 from hsmctl.key.keys import Listing
 from hsmctl.key.rules.key_conditions import (
     PROPERTIES,
@@ -55,7 +58,6 @@ from hsmctl.key.rules.key_conditions import (
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Key, text
-from hsmctl.token.rules.key_purpose import POSSIBLE_USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris, pair_uri
 
 
@@ -174,21 +176,9 @@ def _status(row: KeyRow) -> Spans:
     return ((row.status, role(row.mark)),)
 
 
-def _scope(listing: Listing) -> str:
-    """Count the keys as AWS and the sync check do."""
-    inventory = listing.inventory
-    key_count = sum(key.identity.object_class in POSSIBLE_USES for key in inventory.keys)
-    total = None
-    if inventory.total is not None:
-        total = inventory.total - len(inventory.keys) + key_count
-    unlisted = None if listing.replica.cluster_id else ()
-    return KeyScope.of(key_count, (), unlisted, total).line
-
-
-def _owner(row: KeyRow) -> str:
-    if row.reports[0]:
-        return ", ".join(row.reports[0].owners)
-    return ""
+def _row_id(row: KeyRow) -> Hashable:
+    """The owner of a key that was listed first becomes known later, which must not move the cursor or a mark."""
+    return row.key.identity, row.key.material, row.owner if row.is_foreign else ""
 
 
 def _fingerprint(row: KeyRow) -> str:
@@ -228,7 +218,7 @@ _COLUMNS: tuple[TableColumn[KeyRow], ...] = (
         grows=True,
         from_width=66,
     ),
-    _extra("OWNER", _owner, 100),
+    _extra("OWNER", lambda row: row.owner, 100),
     _extra("ID", lambda row: row.key.identity.key_id.hex(), 116),
     _extra("PRINT", _fingerprint, 150),
     TableColumn(
@@ -241,6 +231,11 @@ _COLUMNS: tuple[TableColumn[KeyRow], ...] = (
     ),
     _extra("LINT", _broken_rules, 150),
 )
+_NARROW_WIDTHS = {"OWNER": 0, "CLASS": 76}
+_COLUMNS_OF_SEVERAL_USERS = tuple(
+    column._replace(from_width=_NARROW_WIDTHS.get(column.name, column.from_width)) for column in _COLUMNS
+)
+"""Where keys have different owners, the owner is the last column to give way."""
 _RANDOM_COLUMNS = tuple(number for number, column in enumerate(_COLUMNS) if column.name in ("ID", "PRINT"))
 
 
@@ -293,7 +288,7 @@ class KeyScreen(ClusterOrTokenScreen):
         self._reports: CliListing | HsmctlError | None = None
         self._reported_in: int | None = None
         """The epoch in which cloudhsm-cli was asked. It is slow, so only a change or `r` asks it again."""
-        self.keys_table: Table[KeyRow] = Table(_COLUMNS, lambda row: (row.key.identity, row.key.material), id="keys")
+        self.keys_table: Table[KeyRow] = Table(_COLUMNS, _row_id, id="keys")
         self.keys_table.lists_targets = True
         self.keys_table.rows.properties = RowProperties(PROPERTIES, _meeting)
         self.own = OwnData(self, "the keys", self._ask, show=self._listed, judge=self._verdict)
@@ -455,6 +450,8 @@ class KeyScreen(ClusterOrTokenScreen):
             self.warn(f"f fixes only {row.key.identity}; unmark the other keys first")
         elif row and row.violations:
             command, arguments = read_line(lint_fix(row.violations[0])[1], self.commands, self)
+            if owner := self._other_owner(row):  # the token's own user may have a key of the same name
+                arguments += f" --crypto-user {shlex.quote(owner)}"
             if command is None:
                 self.action_describe()
             elif why := why_refused(command, self):
@@ -480,17 +477,40 @@ class KeyScreen(ClusterOrTokenScreen):
         if why := self._why_no_target(verb, several=field.several):
             self.warn(why)
             return None
+        user, *other_users = self._acting_users(form)
+        if other_users:
+            self.warn(f"the marked keys have different owners; {verb} takes the keys of one")
+            return None
+        if user:
+            values["crypto_user"] = (user,)
         if verb in _OF_BOTH_HALVES:
             keys = [half for row in self.chosen for half in row.halves]
         else:
             keys = [row.key for row in self.chosen]
         if form.changes:
-            values[field.name] = tuple(map(exact_uris(self._keys()), keys))
+            values[field.name] = tuple(map(exact_uris(keys_seen_by(user, self._rows.rows)), keys))
         else:
             values[field.name] = tuple(map(pair_uri, keys))
         if form.field("terms"):
             values["terms"] = ()
         return values
+
+    def _other_owner(self, row: KeyRow) -> str:
+        """The owner of a key, unless that is the token's own user or unknown."""
+        listing = self.own.value
+        if listing is None or row.owner == listing.inventory.user.lower():
+            return ""
+        return row.owner
+
+    def _acting_users(self, form: Form) -> set[str]:
+        """As whom a command must log in for the chosen keys; an empty name is the token's own user, or a typed one.
+
+        Only its owner can change or wrap a key, but any user that sees it can use it.
+        """
+        if not form.field("crypto_user"):
+            return {""}
+        needs_owner = form.plans or form.path[-1] == "wrap"
+        return {self._other_owner(row) if needs_owner or row.is_foreign else "" for row in self.chosen}
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
         """Offer the listed keys for completion, too."""
@@ -514,6 +534,8 @@ class KeyScreen(ClusterOrTokenScreen):
         ]
         if more > 0:
             lines.append(((f"  and {more:,} more", TextRole.STRONG),))
+        if user := ", ".join(self._acting_users(form)):
+            lines.append((("  Logs in as the owner, ", TextRole.MUTED), (user, TextRole.STRONG)))
         return lines
 
     def _keys(self) -> list[Key]:
@@ -528,25 +550,35 @@ class KeyScreen(ClusterOrTokenScreen):
         return await call(ask, seconds=_LISTING_SECONDS)
 
     def _listed(self, listing: Listing) -> None:
-        if listing.no_library:
-            self.list_panel.entitle(f"Keys visible to {listing.inventory.user}, from cloudhsm-cli")
-        elif listing.inventory.user:
-            self.list_panel.entitle(f"Keys visible to {listing.inventory.user}")
-        else:
-            self.list_panel.entitle(f"Keys on {listing.replica.name}")
+        self._entitle(listing)
         self.session.opened_tokens.add(listing.replica.name)
         self._join()
         if self._reported_in != self.session.epoch and listing.replica.cluster_id:
             self._reported_in = self.session.epoch
             self._read_reports(listing)
 
+    def _entitle(self, listing: Listing) -> None:
+        users = self._rows.scope.listed_by if self._rows.scope else ()
+        if len(users) > 1:
+            title = f"Keys of {len(users)} crypto users"
+        elif listing.inventory.user:
+            title = f"Keys visible to {listing.inventory.user}"
+        else:
+            title = f"Keys on {listing.replica.name}"
+        if listing.no_library:
+            title += ", from cloudhsm-cli"
+        self.list_panel.entitle(title)
+
     @work(group="reports", exclusive=True)
     async def _read_reports(self, listing: Listing) -> None:
         try:
-            ask = partial(read_reports, self.session.connection, listing.replica)
+            ask = partial(read_reports, self.session.connection, listing)
             self._reports = await call(ask, seconds=REPORT_SECONDS + 10.0)
         except HsmctlError as error:
             self._reports = error
+        else:
+            if failures := self._reports.listing.scope.failures:
+                self.warn(f"not all keys were listed: {'; '.join(failures)}")
         self._join()
 
     @work(group="rows", exclusive=True)
@@ -564,7 +596,9 @@ class KeyScreen(ClusterOrTokenScreen):
             self.own.error = error
         if not self.own.error:
             self.keys_table.set_empty_text(_NO_KEY if self.cluster else _NO_KEY_ON_TOKEN)
-        self.keys_table.show(self._rows.rows)
+        has_other_owners = any(map(self._other_owner, self._rows.rows))
+        self.keys_table.show(self._rows.rows, _COLUMNS_OF_SEVERAL_USERS if has_other_owners else _COLUMNS)
+        self._entitle(self.own.value)
         self.verdict.update()
         self.update_header()
 
@@ -601,7 +635,9 @@ class KeyScreen(ClusterOrTokenScreen):
         else:
             verdict = Mark.UNPROVEN, "empty", "No keys"
         tally = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
-        scope = (SPACE, (_scope(listing), TextRole.MUTED))
+        key_scope = rows.scope or visible_keys(listing).scope
+        key_scope = key_scope or KeyScope.of(inventory.key_count, (), (), inventory.total_keys)
+        scope = (SPACE, (key_scope.line, TextRole.MUTED))
         return [*verdict_lines(*verdict, width), apart(scope, tally, width) if tally else scope]
 
     def _passed_on_token(self) -> str:

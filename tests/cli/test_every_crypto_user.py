@@ -33,6 +33,8 @@ WHOLE_CLUSTER = (
     ("sync evidence", "--out written.json", "1 differing key"),
     ("sync diff", f"{CLUSTER} {CLONE}", "cards"),
     ("metrics write", "written.prom --sync-every 5m --require-keys", "cards"),
+    ("key list", "--all-users", "cards"),
+    ("key find", "owner:payments", "cards"),
     ("key lint", "--rule KY-01", "cards"),
     ("key inventory", "-o csv", "cards"),
     ("posture check", "--rule KY-01", "cards"),
@@ -60,7 +62,7 @@ ui
 """Verbs that run the services of those above, and need a terminal, a server or a new cluster to do so."""
 AS_ONE_USER = """
 integration apply|check|guide|plan
-key bench|copy|csr|decrypt|delete|derive|disable|enable|encrypt|export|find|generate|import|issue|list|mac|rename|rotate
+key bench|copy|csr|decrypt|delete|derive|disable|enable|encrypt|export|generate|import|issue|mac|rename|rotate
 key selfsign|set|share|show|sign|ssh-agent|unshare|unwrap|verify|wrap
 key cert export|import|list
 key data-key decrypt|generate

@@ -154,7 +154,7 @@ def test_key_list_names_the_user_that_sees_the_keys() -> None:
 
     assert lines[0].split() == ["LABEL", "TYPE", "CLASS", "ID"]
     assert lines[1].split() == ["db-kek-000", "AES-256", "secret-key", "00000000"]
-    assert lines[-1] == "5 of 12 objects visible to crypto_user on hsm-aaaaaaaaaaa"
+    assert lines[-1] == "5 objects visible to crypto_user on hsm-aaaaaaaaaaa"
 
 
 def test_key_list_falls_back_to_the_next_hsm_and_says_which() -> None:

@@ -82,7 +82,7 @@ QUORUM = {"manage_quorum": 2, "use_quorum": 2, "shared": {"bob": "full"}}
         ("share --with dave", {}, "no user dave"),
         ("share --with admin", {}, "its role is admin"),
         ("share --with crypto_user", {}, "the user of this context"),
-        ("share --with carol", {"owners": {"bob": "full"}}, "it belongs to bob"),
+        ("share --with carol", {"owners": {"bob": "full"}, "shared": {"crypto_user": "full"}}, "it belongs to bob"),
         ("share --with carol", {"coverage": "inconsistent"}, "its coverage is inconsistent"),
         ("share --with carol", {**QUORUM, "approvers": True}, "--bundle FILE"),
         ("share --with carol", QUORUM, "hsmctl quorum register"),

@@ -19,9 +19,9 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.rules.sharing import reports_of
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyAge
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.key_listing import KeyListing
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 
@@ -171,7 +171,8 @@ def test_a_real_cluster_has_a_key_everywhere_only_by_a_check_that_saw_every_hsm(
     report = CoverageReport(evidence=evidence, findings=(), verdict=SyncVerdict.UNKNOWN, scope="", full_scope=False)
     check = SyncCheck(coverage=report if connected else None)
     listing = list_keys(connection, three_hsms(), check)
-    (row,) = key_rows(connection, three_hsms(), listing, check, CliListing(reports_of([reported]), 2)).rows
+    cli = CliListing(KeyListing().with_keys(listing.inventory.user, [reported]), 2)
+    (row,) = key_rows(connection, three_hsms(), listing, check, cli).rows
     assert (listing.replica.name, row.status) == ("own", status)
     words = " ".join(text for line in key_lines(row, 50, checked="", no_report="") for text, _ in line).split()
     assert {"ops", "pay", "0x1c"} <= set(words)
@@ -198,7 +199,8 @@ def test_only_a_key_that_is_known_to_be_overdue_has_failed(coverage, listed_befo
     check = SyncCheck(coverage=report, at=NOW) if listed_before else SyncCheck()
     connection = World([aes("kek")]).hsmctl()
     listing = list_keys(connection, three_hsms(), check)
-    (row,) = key_rows(connection, three_hsms(), listing, check, CliListing(reports_of([reported]), 3)).rows
+    cli = CliListing(KeyListing().with_keys(listing.inventory.user, [reported]), 3)
+    (row,) = key_rows(connection, three_hsms(), listing, check, cli).rows
     assert row.mark is mark
 
 

@@ -44,3 +44,7 @@ class ReportedKey:
     def owner(self) -> str:
         """The crypto user that owns the key; empty if cloudhsm-cli does not say."""
         return next(iter(self.owners), "")
+
+    def is_visible_to(self, user: str) -> bool:
+        """Whether a crypto user sees the key: its own, one that is shared with it, or any public key."""
+        return self.object_class == "public-key" or user in self.owners or user in self.shared

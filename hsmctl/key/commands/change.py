@@ -312,13 +312,15 @@ def copy_keys(
     if is_id(source) and all(entry.name != source for entry in session.connection.context.tokens):
         choice = replace(choice, cluster=source, name=None)
     if replicate:
-        wanted = None
-        if keys or terms:
-            wanted = _choose_keys(choice, keys, terms)
-        return _replicate(session, options, wanted, (source, target), client, admin, crypto_user)
+        with choice.owner_named():
+            wanted = None
+            if keys or terms:
+                wanted = _choose_keys(choice, keys, terms)
+            return _replicate(session, options, wanted, (source, target), client, admin, crypto_user)
     if client or admin != ADMIN_NAME:
         raise UsageError("cannot use --client or --admin", "they work only with --replicate", "add --replicate")
-    selection = _choose_keys(choice, keys, terms)
+    with choice.owner_named():
+        selection = _choose_keys(choice, keys, terms)
     _token_of_all(choice, selection.names)
 
     def plan() -> Plan:
@@ -333,7 +335,7 @@ def copy_keys(
             session.connection.use(KeyCopy).plan(source_end, target_end, selection.pick, account)
         )
 
-    with choice.quorum_explained():
+    with choice.owner_named(), choice.quorum_explained():
         return run_change(session, options, plan)
 
 
@@ -460,16 +462,17 @@ def _change_sharing(
     session: Session, choice: TokenChoice, options: ChangeOptions, keys: Sequence[str], terms: str, typed: SharingWanted
 ) -> int:
     wanted = replace(typed, users=tuple(dict.fromkeys(map(check_name, typed.users))), bundle=_bundle_path(typed.bundle))
-    selection = _choose_keys(choice, keys, terms, _whole_key)
-    return run_change(
-        session,
-        options,
-        lambda: selection.with_warnings(
-            session.connection.use(KeyShare).plan(
-                _scope(choice, selection.names), selection.pick, wanted, seconds=choice.seconds
-            )
-        ),
-    )
+    with choice.owner_named():  # here the choice has the user of --owner
+        selection = _choose_keys(choice, keys, terms, _whole_key)
+        return run_change(
+            session,
+            options,
+            lambda: selection.with_warnings(
+                session.connection.use(KeyShare).plan(
+                    _scope(choice, selection.names), selection.pick, wanted, seconds=choice.seconds
+                )
+            ),
+        )
 
 
 def _choose_keys(
@@ -493,7 +496,7 @@ def _choose_keys(
     if key_names:
         pick = partial(_by_names, key_names, key_named or _one_key)
     else:
-        pick = partial(_filtered, KeyFilter(choice, terms, for_change=True), warnings)
+        pick = partial(_filtered, choice, KeyFilter(choice, terms, for_change=True), warnings)
     if pair:
         pick = _with_halves(pick)
     return _Selection(pick, key_names, warnings)
@@ -506,15 +509,21 @@ def _by_names(
     return list(dict.fromkeys(key_named(name, keys) for name in names))
 
 
-def _filtered(key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:
+def _filtered(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:
     """The keys that the filter selects, by label; adds to `warnings`.
 
     Raises:
-        Conflict: It selects none because something is unknown.
+        Conflict: It selects none because something is unknown, or because it names another owner.
     """
     matches = key_filter.matches(keys)
     if matches.warnings and not matches.keys:
         raise Conflict("no key is known to match", matches.warnings[0], "select the keys by label")
+    if key_filter.owners and not matches.keys:
+        user = choice.session.connection.login(choice.single_token()[0]).user.lower()
+        if not key_filter.may_select_keys_of(user):
+            owners = [owner if owner.isidentifier() else Blank("USER") for owner in key_filter.owners]
+            why = f"the filter names another owner, and the command acts as {user}"
+            raise Conflict("no matching key", why, choice.advice_to_act_as(owners))
     warnings += matches.warnings
     return sorted(matches.keys, key=lambda key: (key.identity.label, key.identity))
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
@@ -26,6 +28,10 @@ from hsmctl.key.rules.key_conditions import (
 )
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.key.rules.lint_rules import Doubt
+    from hsmctl.key.rules.sharing import Reports
 
 _WHY_UNKNOWN = {
     AGE: "tokens store no creation date, and this machine's records do not decide it",
@@ -58,8 +64,22 @@ class KeyFilter:
             term = self._filter.unfinished[0]
             raise UsageError(f"invalid filter {term}", "it has no value", "add the value, or omit the term")
 
-    def matches(self, keys: Sequence[Key], replica: Replica | None = None) -> Matches:
+    @property
+    def owners(self) -> tuple[str, ...]:
+        """The names or patterns of its `owner:` terms that are not negated."""
+        return tuple(term.value for term in self._filter.conditions if term.name == "owner" and term.wanted)
+
+    def may_select_keys_of(self, user: str) -> bool:
+        """Whether no `owner:` term rules out this user."""
+        owner_terms = (term for term in self._filter.conditions if term.name == "owner")
+        return all(fnmatchcase(user, term.value) is term.wanted for term in owner_terms)
+
+    def matches(
+        self, keys: Sequence[Key], replica: Replica | None = None, reported: Reports | Doubt | None = None
+    ) -> Matches:
         """Filter all objects of a token; `replica` is the one that listed them, by default the command's first.
+
+        `reported` is what cloudhsm-cli has said of them, if it was asked already.
 
         Raises:
             UsageError: A term names an unknown column, or owners on a token that has none.
@@ -74,7 +94,7 @@ class KeyFilter:
             numbers = [number for number, text in enumerate(texts) if self._filter.keeps(text)]
         if not numbers or not (self._conditions or self._for_change):
             return Matches([keys[number] for number in numbers], ())
-        reports = self._reports(keys, replica)
+        reports = self._reports(keys, replica, reported)
         ages = self._ages(keys, replica)
         selected = []
         left_out: dict[str, list[Key]] = {}
@@ -120,12 +140,19 @@ class KeyFilter:
                 return [attribute]
         return []
 
-    def _reports(self, keys: Sequence[Key], replica: Replica | None) -> Sequence[ReportedKey | None]:
+    def _reports(
+        self, keys: Sequence[Key], replica: Replica | None, reported: Reports | Doubt | None
+    ) -> Sequence[ReportedKey | None]:
         names = [condition.name for condition in self._conditions if condition.name in REPORTED]
         if not names:
             return [None] * len(keys)
-        from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
+        from hsmctl.key.cluster_keys import ClusterKeys, only_match  # slow to import, and rarely needed
+        from hsmctl.key.rules.lint_rules import Doubt
 
+        if isinstance(reported, Doubt):
+            raise Conflict(f"cannot filter by {names[0]}", *reported)
+        if reported is not None:
+            return with_sharing_of_pairs(keys, [only_match(key, reported) for key in keys])
         replica = replica or self._choice.single_token()[0]
         if not replica.cluster_id:
             why = f"only the keys of a cluster have owners, sharing and a quorum, and {replica.name} names no cluster"

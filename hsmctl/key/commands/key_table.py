@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-from hsmctl.base.text_format import brief
+from hsmctl.base.text_format import brief, printable
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Page
 from hsmctl.host.rules.reported import ReportedKey
@@ -131,19 +131,21 @@ RANDOM_COLUMNS = (COLUMNS.index("id"), COLUMNS.index("fingerprint"))
 
 
 def key_table(keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeySharing] | None = None) -> list[str]:
-    """The rows as a table; `sharing`, by URI, adds its columns."""
+    """The rows as a table; owners add a column, and so does each part of `sharing`, by URI."""
     cells = {uri: key_sharing.cells for uri, key_sharing in (sharing or {}).items()}
 
     def reported(title: str) -> Column[KeyRow]:
         return Column(title=title.upper(), cell=lambda row: cells.get(row.uri, {}).get(title, "–"))
 
-    sharing_titles = SHARING_TITLES if cells else ()
+    sharing_columns = {title: reported(title) for title in SHARING_TITLES if cells}
+    if any(row.owner for row in keys):
+        sharing_columns["owner"] = Column(title="OWNER", cell=lambda row: printable(row.owner or "–"))
     columns: tuple[Column[KeyRow], ...] = (
         Column(title="LABEL", cell=lambda row: brief(row.label) or "–", shrinks=True),
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–", shrinks=True),
-        *map(reported, sharing_titles),
+        *sharing_columns.values(),
         Column(title="FINGERPRINT", cell=fingerprint, wide=True),
         Column(title="ATTRIBUTES", cell=lambda row: " ".join(row.attributes), wide=True),
     )

@@ -1,17 +1,19 @@
-"""`key list`, `key find`, `key show`: the keys that one user sees."""
+"""`key list`, `key find`, `key show`: the keys that one user sees, or those of all users."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
+from hsmctl.base.command import SAME_CLUSTER, Command, joined
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, counted_of, shell_word, shortened, user_names
+from hsmctl.base.text_format import counted, shell_word, shortened, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session
@@ -29,14 +31,21 @@ from hsmctl.key.commands.key_table import (
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.key_problems import KeyProblems, cluster_of
 from hsmctl.key.keys import Keys
+from hsmctl.key.rules.token_scope import token_scope
+from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
 from hsmctl.token.rules.key_pairs import JoinedBy, group_of, group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
-from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.token_opener import find_one
+
+if TYPE_CHECKING:
+    from hsmctl.key.commands.key_filter import KeyFilter
+    from hsmctl.key.rules.lint_rules import Doubt
+    from hsmctl.key.rules.sharing import Reports
 
 _SORTS: Mapping[str, Callable[[Key], tuple[object, ...]]] = {
     "label": lambda key: (key.identity.label, key.identity),
@@ -44,11 +53,14 @@ _SORTS: Mapping[str, Callable[[Key], tuple[object, ...]]] = {
     "class": lambda key: (key.identity.object_class, key.identity.label, key.identity.key_id),
     "id": lambda key: (key.identity.key_id, key.identity),
 }
+_all_users_option = click.option(
+    "--all-users", is_flag=True, help="List the keys of every crypto user whose password is stored, with their owners."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyList:
-    """The keys that one user sees on one replica."""
+    """The keys that one user sees on one replica, or those of all users of a cluster."""
 
     replica: str
     user: str
@@ -57,13 +69,40 @@ class KeyList:
     """All token objects, regardless of their owner; null if the token does not report their number."""
     keys: tuple[KeyRow, ...]
     seen: int
-    """Objects that this user sees, before filter and limit."""
+    """Objects that were listed, before filter and limit."""
     unreadable: int = 0
     """Further objects that the library found and refused to read."""
     sharing: Mapping[str, KeySharing] | None = None
     """By the keys' URIs; null if it was not asked for, is unknown, or the token is not a cluster."""
     sharing_unknown: str | None = None
     """Why cloudhsm-cli could not be asked."""
+    all_users: bool = False
+    """Whether the keys of other crypto users were asked for."""
+    key_scope: KeyScope | None = None
+    """Whose keys were listed, before filter and limit; null for a token that is no cluster."""
+
+
+class _Listed(NamedTuple):
+    """The keys before filter and limit."""
+
+    replica: Replica
+    inventory: Inventory
+    scope: KeyScope | None
+    reports: Reports | Doubt | None = None
+    """None if cloudhsm-cli was not asked."""
+    gap: str = ""
+    """A warning about keys that were asked for and are missing."""
+    has_failed: bool = False
+    """Whether a failure has caused that."""
+
+
+class _Answer(NamedTuple):
+    """A list, and what is unknown about it."""
+
+    document: KeyList
+    warnings: tuple[str, ...]
+    """About keys of which it is unknown whether they match."""
+    has_failed: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,6 +127,7 @@ class KeyShown:
 @verb(
     "list",
     "hsmctl key list",
+    "hsmctl key list --all-users",
     "hsmctl key list --filter 'db-* class:secret' --sort type --limit 20",
     "hsmctl key list --filter 'extractable:true shared:true'",
     "hsmctl key list --on hsm-aaaaaaaaaaa -o wide",
@@ -104,6 +144,7 @@ class KeyShown:
     default="",
     help="Show only matching keys: text, !text, te*t, column:value, sign:true, owner:USER, shared:USER, age:>90d.",
 )
+@_all_users_option
 @click.option("--sort", type=click.Choice(list(_SORTS)), default="label", show_default=True, help="Sort order.")
 @click.option("--limit", type=click.IntRange(1), metavar="N", help="Maximum number of keys.")
 @click.option(
@@ -125,39 +166,56 @@ def list_keys(
     deadline: float,
     *,
     sharing: bool,
+    all_users: bool,
 ) -> int:
-    """List the keys that the context's crypto user can see.
+    """List the keys that the context's crypto user can see, or those of all users.
 
+    A filter with owner:USER also searches the keys of all users. Exit code 6 if a login failed.
     For the details of one key use `key show`, for totals by type `key inventory`.
     """
     choice = TokenChoice(session=session, cluster=cluster, name=on, user=crypto_user, time_limit=deadline)
     with choice.token_named():
-        document, warnings = _list(choice, terms, sort, limit, sharing=sharing)
+        document, warnings, has_failed = _list(choice, terms, sort, limit, sharing=sharing, all_users=all_users)
     view = LIST
-    if document.seen:
-        view = replace(LIST, nothing=_no_match(document, terms))
+    code = ExitCode.PARTIAL if has_failed else ExitCode.OK
     if warnings and not document.keys:
-        view = replace(LIST, nothing="no key is known to match the filter")
-        return session.show(view, document, warnings=warnings, code=ExitCode.PARTIAL)
-    return session.show(
-        view, document, warnings=warnings, code=ExitCode.PARTIAL if document.unreadable else ExitCode.OK
-    )
+        view = replace(LIST, nothing="no key is known to match the filter" if terms else "no key was listed")
+        code = ExitCode.PARTIAL
+    elif document.seen:
+        view = replace(LIST, nothing=_no_match(document, terms))
+    return _show_list(choice, view, document, warnings, code)
 
 
 @verb("find", "hsmctl key find 'pin-*'", "hsmctl key find type:rsa attributes:extractable -o name", rare=True)
 @click.argument("terms", nargs=-1, required=True)
+@_all_users_option
 @with_token_options
-def find_keys(session: Session, choice: TokenChoice, terms: tuple[str, ...]) -> int:
+def find_keys(_session: Session, choice: TokenChoice, terms: tuple[str, ...], *, all_users: bool) -> int:
     """List the keys that match all terms. Exit code 1 if there are none, 6 if that is unknown.
 
     `key list --filter` also searches, and can sort and limit the result.
     """
-    document, warnings = _list(choice, " ".join(terms), "label", None, sharing=False)
+    document, warnings, _ = _list(choice, " ".join(terms), "label", None, sharing=False, all_users=all_users)
     if warnings and not document.keys:
         view = replace(FOUND, nothing="no key is known to match")
-        return session.show(view, document, warnings=warnings, code=ExitCode.PARTIAL)
-    code = ExitCode.OK if document.keys else ExitCode.NO
-    return session.show(FOUND, document, warnings=warnings, code=code)
+        return _show_list(choice, view, document, warnings, ExitCode.PARTIAL)
+    return _show_list(choice, FOUND, document, warnings, ExitCode.OK if document.keys else ExitCode.NO)
+
+
+def _show_list(
+    choice: TokenChoice, view: View[KeyList], document: KeyList, warnings: tuple[str, ...], code: int
+) -> int:
+    """Write the list; after that of one user, say on standard error what it leaves out."""
+    session = choice.session
+    code = session.show(view, document, warnings=warnings, code=code)
+    scope = document.key_scope
+    if scope and not scope.complete and not document.all_users:
+        verb_name = view.name.replace(".", " ")
+        options = {"--all-users": True, "--crypto-user": False}
+        command = Command(verb_name, cluster=SAME_CLUSTER, options=options, repeats=True)
+        session.out.flush()
+        session.out.say(f"{scope.line} For all users: " + command)
+    return code
 
 
 @verb(
@@ -262,16 +320,28 @@ def _with_other_half(document: KeyShown, key: Key, keys: Sequence[Key]) -> KeySh
 
 
 def _sharing(
-    choice: TokenChoice, replica: Replica, keys: Sequence[Key], rows: Sequence[KeyRow]
+    choice: TokenChoice,
+    replica: Replica,
+    keys: Sequence[Key],
+    rows: Sequence[KeyRow],
+    reported: Reports | Doubt | None = None,
 ) -> tuple[dict[str, KeySharing] | None, str | None]:
-    """The sharing of keys by the URIs of their rows, or why it is unknown."""
-    from hsmctl.key.cluster_keys import ClusterKeys  # it loads the rules of lint, which a plain list does not need
+    """The sharing of keys by the URIs of their rows, or why it is unknown; cloudhsm-cli is asked unless `reported`."""
+    from hsmctl.key.cluster_keys import ClusterKeys, only_match  # slow to import; a plain list does not need them
+    from hsmctl.key.rules.lint_rules import Doubt
 
-    try:
-        reports = choice.session.connection.use(ClusterKeys).reports(replica, keys, choice.seconds)
-    except HsmctlError as error:
-        return None, f"{error.what}: {error.why}"
-    return {row.uri: KeySharing.of(report) for row, report in zip(rows, reports, strict=True) if report}, None
+    if isinstance(reported, Doubt):
+        return None, reported.why
+    if reported is not None:
+        reports = [only_match(key, reported) for key in keys]
+    else:
+        try:
+            reports = choice.session.connection.use(ClusterKeys).reports(replica, keys, choice.seconds)
+        except HsmctlError as error:
+            return None, f"{error.what}: {error.why}"
+    uri_counts = Counter(row.uri for row in rows)  # two owners can have the same key under the same name
+    pairs = zip(rows, reports, strict=True)
+    return {row.uri: KeySharing.of(report) for row, report in pairs if report and uri_counts[row.uri] == 1}, None
 
 
 def _no_match(document: KeyList, terms: str) -> str:
@@ -280,44 +350,42 @@ def _no_match(document: KeyList, terms: str) -> str:
     )
 
 
-def _list(
-    choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool
-) -> tuple[KeyList, tuple[str, ...]]:
-    """The list, and warnings about keys of which it is unknown whether they match."""
+def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, sharing: bool, all_users: bool) -> _Answer:
+    if all_users and choice.user:
+        raise UsageError(
+            "--all-users with --crypto-user", "one lists all users, the other only one", "give one of them"
+        )
     key_filter = None
     if query.strip():
         from hsmctl.key.commands.key_filter import KeyFilter  # a plain list does not need it
 
         key_filter = KeyFilter(choice, query, for_change=False)
-    listing = choice.session.connection.use(Keys).list_or_ask_cli(
-        choice.replicas(), seconds=choice.seconds, skip_unreadable=True
-    )
-    choice.note_answer(listing.replica)
-    label = choice.label(listing.replica)
-    inventory = listing.inventory
+        all_users = all_users or bool(key_filter.owners and not choice.user)
+    listed = _keys_of_all_users(choice, key_filter) if all_users else _keys_of_one_user(choice)
+    replica = listed.replica
+    inventory = listed.inventory
+    choice.note_answer(replica)
     keys = sorted(inventory.keys, key=_SORTS[sort])
-    rows = key_rows(keys, label)
+    rows = key_rows(keys, choice.label(replica))
     matching = rows
     warnings: tuple[str, ...] = ()
-    if listing.no_library:
-        choice.session.out.say(f"Listed with cloudhsm-cli, without certificates: {listing.no_library.why}")
     if key_filter:
-        matches = key_filter.matches(keys, listing.replica)
+        matches = key_filter.matches(keys, replica, listed.reports)
         matched = set(matches.keys)
         matching = [row for key, row in zip(keys, rows, strict=True) if key in matched]
         warnings = matches.warnings
-    if inventory.gap:
-        warnings += (f"the list is incomplete: {inventory.gap}",)
+    if listed.gap:
+        warnings += ("the list is incomplete: " + listed.gap,)
     matching = matching[:limit]
     wants_sharing = sharing or choice.session.out.format is Format.WIDE
     sharing_by_uri = None
     why = None
-    if matching and listing.replica.cluster_id and wants_sharing:
-        sharing_by_uri, why = _sharing(choice, listing.replica, keys, rows)
+    if matching and replica.cluster_id and wants_sharing:
+        sharing_by_uri, why = _sharing(choice, replica, keys, rows, listed.reports)
     if sharing_by_uri:
         sharing_by_uri = {row.uri: sharing_by_uri[row.uri] for row in matching if row.uri in sharing_by_uri}
     document = KeyList(
-        replica=listing.replica.name,
+        replica=replica.name,
         user=inventory.user,
         taken_at=inventory.taken_at,
         total=inventory.total,
@@ -326,16 +394,76 @@ def _list(
         unreadable=len(inventory.unreadable),
         sharing=sharing_by_uri,
         sharing_unknown=why,
+        all_users=all_users,
+        key_scope=listed.scope,
     )
-    return document, warnings
+    return _Answer(document, warnings, listed.has_failed)
+
+
+def _keys_of_one_user(choice: TokenChoice) -> _Listed:
+    """The other users are named only where that costs no time: on a client host, while its library lists the keys."""
+    connection = choice.session.connection
+    replicas = choice.replicas()
+    read_users = None
+    if replicas and replicas[0].is_implied:
+        from hsmctl.key.key_owners import KeyOwners  # slow to import, and a token of this machine does not need it
+
+        connection.login(replicas[0])  # a prompt comes before the other thread can write
+        read_users = connection.use(KeyOwners).users_ahead(replicas[0].cluster_id)
+    listing = connection.use(Keys).list_or_ask_cli(replicas, seconds=choice.seconds, skip_unreadable=True)
+    if listing.no_library:
+        _say_listed_by_cli(choice, listing.no_library.why)
+    inventory = listing.inventory
+    scope = None
+    if listing.replica.cluster_id:
+        scope = token_scope(inventory, _not_asked(read_users() if read_users else None))
+    return _Listed(listing.replica, inventory, scope, gap=inventory.gap, has_failed=bool(inventory.unreadable))
+
+
+def _not_asked(users: Sequence[str] | None) -> list[UnlistedUser] | None:
+    if users is None:
+        return None
+    why = "only the keys of one user were to be listed"
+    return [UnlistedUser(user=user, reason=UnlistedReason.NOT_ASKED, why=why) for user in users]
+
+
+def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Listed:
+    """A user that was not listed is no gap if the filter rules out its keys."""
+    from hsmctl.key.all_keys import AllKeyListings  # slow to import, and a plain list does not need it
+
+    listings = choice.session.connection.use(AllKeyListings)
+    all_keys = listings.list(choice.replicas(), seconds=choice.seconds, may_prompt=True)
+    if all_keys.token_failure:
+        _say_listed_by_cli(choice, all_keys.token_failure)
+    scope = all_keys.scope
+    listed = _Listed(all_keys.replica, all_keys.inventory, scope, all_keys.reports)
+    gap = all_keys.gap
+    if gap is None:
+        return listed
+    has_failed = True
+    if scope and scope.unlisted and not all_keys.inventory.gap:
+        wanted = [other for other in scope.unlisted if not key_filter or key_filter.may_select_keys_of(other.user)]
+        if not wanted:
+            return listed
+        has_failed = any(other.has_failed for other in wanted)
+        gap = gap._replace(fix=replace(scope, unlisted=tuple(wanted)).fix)
+    return listed._replace(gap=joined("; ", gap), has_failed=has_failed)
+
+
+def _say_listed_by_cli(choice: TokenChoice, why: str) -> None:
+    choice.session.out.say("Listed with cloudhsm-cli, without certificates: " + why)
 
 
 def _list_lines(document: KeyList, page: Page) -> list[str]:
-    objects = counted_of(document.seen, document.total, "object")
-    scope = f"{objects} visible to {user_names([document.user])} on {document.replica}"
+    objects = counted(document.seen, "object")
+    if not document.all_users:
+        objects += f" visible to {user_names([document.user])}"
+    count = f"{objects} on {document.replica}"
     if len(document.keys) < document.seen:
-        scope += f"; {len(document.keys):,} shown"
-    lines = [*key_table(document.keys, page, document.sharing), "", scope]
+        count += f"; {len(document.keys):,} shown"
+    lines = [*key_table(document.keys, page, document.sharing), "", count]
+    if document.all_users and document.key_scope:
+        lines.append(document.key_scope.line)
     if document.sharing_unknown:
         lines.append(f"Owners, sharing and quorum values are unknown: {document.sharing_unknown}")
     return lines

@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 
 import click
 
 from hsmctl.aws.cluster import is_id
-from hsmctl.base.command import SAME_CLUSTER, Command, fill_blank
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue, fill_blank
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token
+from hsmctl.base.text_format import printable, some
 from hsmctl.cli.key_tokens import key_replicas, token_or_cluster
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session, named
 from hsmctl.token.replicas import as_crypto_user, cluster_tokens, missing_setting
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
-from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_name import KeyName, NoSuchKey
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
 
@@ -76,6 +77,45 @@ class TokenChoice:
                 for name in self.names:
                     keys.explain_quorum(self.replicas(name.uri), name, error, self.seconds)
             raise
+
+    @contextmanager
+    def owner_named(self) -> Iterator[None]:
+        """If a named key is not found on a cluster, say which other crypto user has it, or may have it."""
+        try:
+            yield
+        except NoSuchKey as error:
+            explained = Conflict(error.what, error.why, error.hint)
+            with suppress(HsmctlError):
+                explained = self._with_owners(error) or explained
+            raise explained from error
+
+    def _with_owners(self, error: NoSuchKey) -> Conflict | None:
+        connection = self.session.connection
+        replicas = self.replicas(error.name.uri)
+        if not replicas or not replicas[0].cluster_id or not connection.host_names(replicas[0].cluster_id):
+            return None
+        from hsmctl.key.key_owners import KeyOwners  # slow to import, and rarely needed
+
+        owners, not_searched = connection.use(KeyOwners).search(replicas[0], error.name, self.seconds)
+        if owners:
+            user = connection.login(replicas[0]).user
+            why = f"it belongs to {printable(owners[0])}, and is not shared with {user}"
+            if len(owners) > 1:
+                why = f"{some(owners)} each have such a key, and none is shared with {user}"
+            return Conflict(error.what, why, self.advice_to_act_as(owners))
+        if not_searched:
+            why = f"{error.why}; the keys of {some(not_searched)} were not searched"
+            return Conflict(error.what, why, error.hint + "; or, " + self.advice_to_act_as(not_searched))
+        return None
+
+    def advice_to_act_as(self, users: Sequence[str]) -> str:
+        """How to repeat the command as one of these crypto users; of several, the operator must choose."""
+        user = users[0] if len(users) == 1 else Blank("USER")
+        typed = self.session.typed_command
+        if typed is None or self.session.hand_over:
+            return f"add --crypto-user {printable(user)}"
+        options: dict[str, OptionValue] = {"--crypto-user": user, "--owner": False}
+        return "to act as that user: " + Command(typed.verb, cluster=SAME_CLUSTER, options=options, repeats=True)
 
     @contextmanager
     def hints_completed(self) -> Iterator[None]:
@@ -296,7 +336,7 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
         session: Session, *, cluster: str | None, on: str | None, crypto_user: str, deadline: float, **typed: object
     ) -> int:
         choice = TokenChoice(session=session, cluster=cluster, name=on, user=crypto_user, time_limit=deadline)
-        with choice.hints_completed(), choice.quorum_explained(), choice.token_named():
+        with choice.hints_completed(), choice.owner_named(), choice.quorum_explained(), choice.token_named():
             return function(session, choice=choice, **typed)
 
     for option in (

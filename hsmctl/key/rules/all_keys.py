@@ -6,10 +6,9 @@ from dataclasses import dataclass
 
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports
+from hsmctl.key.rules.token_scope import UNREADABLE_FIX
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.replica import Inventory, Replica
-
-UNREADABLE_FIX = "try again, and check that the keys are in sync"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

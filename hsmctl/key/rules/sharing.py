@@ -43,7 +43,7 @@ def reports_of(keys: Iterable[ReportedKey]) -> Reports:
     return reports
 
 
-def _reports_about(key: Key, reports: Reports) -> Sequence[ReportedKey]:
+def reports_about(key: Key, reports: Reports) -> Sequence[ReportedKey]:
     """Different owners can have keys with the same class, id and label."""
     return [report for report in reports.get(key.identity, ()) if key.owner in ("", report.owner) or not report.owner]
 
@@ -52,12 +52,12 @@ def users_of(key: Key, reports: Reports | Doubt, user: str) -> set[str]:
     """The crypto users that see a key; `user` stands for all who see a public one, and for an unknown owner."""
     if key.identity.object_class not in SECRET_CLASSES or not key.owner or isinstance(reports, Doubt):
         return {user}
-    return {key.owner, *(name for report in _reports_about(key, reports) for name in report.shared)}
+    return {key.owner, *(name for report in reports_about(key, reports) for name in report.shared)}
 
 
 def with_reported_attributes(key: Key, reports: Reports) -> Key:
     """Add attributes that only cloudhsm-cli reports, if they are the same on every HSM."""
-    key_reports = _reports_about(key, reports)
+    key_reports = reports_about(key, reports)
     if not key.unknown or len(key_reports) != 1:
         return key
     reported_values = {name: key_reports[0].attributes.get(name.replace("_", "-")) for name in key.unknown}
@@ -72,7 +72,7 @@ def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[
     def result_of(key: Key) -> RuleCheckResult:
         if isinstance(reports, Doubt):
             return reports
-        key_reports = _reports_about(key, reports)
+        key_reports = reports_about(key, reports)
         if not key_reports:
             return _NOT_LISTED
         if len(key_reports) > 1:

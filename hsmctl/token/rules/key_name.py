@@ -90,6 +90,14 @@ class KeyName:
         return same and self.uri.fits_fingerprint(key.material)
 
 
+class NoSuchKey(Conflict):
+    """The user sees no usable key of this name. On a cluster, another crypto user may have one."""
+
+    def __init__(self, what: str, why: str, hint: str, *, name: KeyName) -> None:
+        super().__init__(what, why, hint)
+        self.name = name
+
+
 def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = (), where: str = "") -> Key:
     """The one object that a name matches; of several, the one with the best class.
 
@@ -100,14 +108,15 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         where: the replica's name, for the message.
 
     Raises:
-        Conflict: No object matches, none has a usable class, or several match.
+        NoSuchKey: No object matches, or none has a usable class.
+        Conflict: Several match.
     """
     fitting = [key for key in keys if name.fits(key)]
     if not fitting:
         why = f"no such key is visible to this user on {where or 'the token'}"
         if name.reference:
             why = f"no key on {where or 'the token'} has this label, and key-references cannot be looked up here"
-        raise Conflict(f"no key {name.text}", why, _how_to_find(name))
+        raise NoSuchKey(f"no key {name.text}", why, _how_to_find(name), name=name)
     if needs_other_half(name, fitting, classes):
         key, public, _ = group_of(fitting[0], keys)
         fitting = [key, *public]
@@ -124,7 +133,7 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
             break
     if not serving:
         has = ", ".join(sorted({str(key.identity.object_class) for key in fitting}))
-        raise Conflict(f"cannot use {name.text}", f"it is a {has}", f"name a {' or a '.join(classes)}")
+        raise NoSuchKey(f"cannot use {name.text}", f"it is a {has}", f"name a {' or a '.join(classes)}", name=name)
     if len(serving) > 1:
         raise Conflict(
             f"{len(serving)} objects match {name.text}", _candidates(serving), "specify one of them by its URI"

@@ -174,15 +174,17 @@ def fingerprints_for_uris(keys: Iterable[Key]) -> Mapping[tuple[Identity, Materi
 
     Objects whose class, id and label are unique need none. If objects have equal fingerprints too, the URI says that
     they are shared, and names none of them. So does that of an object whose class a URI cannot express.
+    Equal objects of different owners are told apart by the user that logs in.
     """
     keys = tuple(keys)
     named = Counter(key.identity for key in keys)
     shared = {identity for identity, count in named.items() if count > 1 or identity.object_class not in _NAMES}
-    unclear = Counter((key.identity, key.material) for key in keys if shared and key.identity in shared)
+    unclear = Counter((key.identity, key.material, key.owner) for key in keys if shared and key.identity in shared)
+    most_last = reversed(unclear.most_common())
     return {
         (identity, material): (_SHARED if count > 1 or identity.object_class not in _NAMES else "")
         + (material.digest.hex()[:16] if material else _NONE)
-        for (identity, material), count in unclear.items()
+        for (identity, material, _), count in most_last
     }
 
 

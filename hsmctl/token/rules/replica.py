@@ -8,10 +8,11 @@ from datetime import datetime
 
 from hsmctl.base.evidence import Outcome
 from hsmctl.base.text_format import counted
-from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key import Key, ObjectClass
 
 CLI_ADDRESS = "cloudhsm-cli"
 """The address of a cluster that is reached through a client host alone, without a token."""
+_KEY_CLASSES = (ObjectClass.SECRET, ObjectClass.PRIVATE, ObjectClass.PUBLIC)
 LIBRARY_FILE = "libcloudhsm_pkcs11.so"
 IMPLIED_ADDRESS = f"clients:{LIBRARY_FILE}"
 """The address of a cluster's token without an entry. The client host is chosen when the token is opened."""
@@ -100,6 +101,18 @@ class Inventory:
     def users(self) -> tuple[str, ...]:
         """The users whose keys it has, in lower case."""
         return tuple(self.by_user)
+
+    @property
+    def key_count(self) -> int:
+        """Its keys as AWS counts them: without certificates and data objects."""
+        return sum(key.identity.object_class in _KEY_CLASSES for key in self.keys)
+
+    @property
+    def total_keys(self) -> int | None:
+        """The same for `total`."""
+        if self.total is None:
+            return None
+        return self.total - len(self.keys) + self.key_count
 
     @property
     def gap(self) -> str:

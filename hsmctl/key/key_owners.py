@@ -1,0 +1,93 @@
+"""Whose keys a command does not see: a crypto user sees only its own keys, those shared with it, and public keys.
+
+This only finds out what to tell the operator. No key is used, no password is asked for, and a failure is no error.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from hsmctl.base.evidence import Ok
+from hsmctl.base.fanout import FanOut, within
+from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.all_keys import as_listed
+from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_scope import UnlistedReason
+from hsmctl.token.rules.key import text
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.replica import Replica
+
+_USERS_SECONDS = 2.0
+"""How long a finished listing waits for the names of the users."""
+_SEARCH_SECONDS = 15.0
+_CLOSING_SECONDS = 1.0
+"""The time after its deadline in which a search hands over what it has."""
+
+
+class PossibleOwners(NamedTuple):
+    """The other crypto users that have a key, or may have it."""
+
+    owners: tuple[str, ...]
+    not_searched: tuple[str, ...]
+    """Without KMS's user, as whom nobody else logs in."""
+
+
+class KeyOwners(Service):
+    """Asks cloudhsm-cli about the other crypto users of a cluster."""
+
+    def users_ahead(self, cluster_id: str) -> Callable[[], tuple[str, ...] | None]:
+        """Start to read the names of the crypto users, which needs no login; the result gives them, or None."""
+        _ = self.connection.clients, self.connection.console  # made now, so that both threads use one connection
+        reading = FanOut([cluster_id], self._users, self.clock)
+
+        def users() -> tuple[str, ...] | None:
+            for _, outcome in reading.outcomes(self.clock.monotonic() + _USERS_SECONDS):
+                if isinstance(outcome, Ok):
+                    return outcome.value
+            return None
+
+        return users
+
+    def search(self, replica: Replica, name: KeyName, seconds: float) -> PossibleOwners:
+        """Look for a key that the replica's user does not see, as the other users whose passwords are stored.
+
+        Raises:
+            HsmctlError: no client host could list the cluster's users.
+        """
+        user = self.connection.login(replica).user.lower()
+        deadline = self.clock.monotonic() + min(seconds, _SEARCH_SECONDS)
+        list_keys = partial(self._listed_by_others, replica.cluster_id, user, name, deadline)
+        listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
+        owners = {key.owner for key in listing.keys if _has_name(key, name) and not key.is_visible_to(user)} - {""}
+        unlisted = (other.user for other in listing.unlisted if other.reason is not UnlistedReason.KMS)
+        return PossibleOwners(tuple(sorted(owners)), tuple(sorted(unlisted)))
+
+    def _users(self, cluster_id: str) -> tuple[str, ...]:
+        with self.connection.console.open(cluster_id) as console:
+            return tuple(user.name for user in console.users() if user.may_own_keys)
+
+    def _listed_by_others(self, cluster_id: str, user: str, name: KeyName, deadline: float) -> KeyListing:
+        listings = self.use(KeyListings)
+        with self.connection.console.open(cluster_id) as console:
+            others = [other for other in console.users() if other.name != user]
+            logins = listings.logins(cluster_id, others)
+            return listings.through(console, logins, deadline=deadline, having=_attributes_in(name))
+
+
+def _attributes_in(name: KeyName) -> dict[str, str]:
+    """The filter of cloudhsm-cli for a name; it has none for fingerprints."""
+    if name.reference:
+        return {"key-reference": name.reference}
+    if name.uri.key_id:
+        return {"id": f"0x{name.uri.key_id.hex()}"}
+    if name.uri.label:
+        return {"label": text(name.uri.label)}
+    return {}
+
+
+def _has_name(key: ReportedKey, name: KeyName) -> bool:
+    return key.reference == name.reference or name.fits(as_listed(key, key.owner))

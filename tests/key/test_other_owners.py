@@ -1,0 +1,152 @@
+"""`key list` across crypto users, and what key commands say about the key of another user."""
+
+import shlex
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.sync.applications import context_with_passwords, hold_keys, owned_key
+from support.world import CLUSTER, World
+
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
+
+
+def key_of(owner, number, label, object_class="secret-key", **fields):
+    attributes = {"label": label, "class": object_class, "id": f"0x{number:02x}"}
+    return owned_key(number, label, owner, object_class=object_class, attributes=attributes, **fields)
+
+
+OWN = key_of("crypto_user", 1, "tls")
+SHARED = key_of("billing", 2, "invoices", shared={"crypto_user": "full"})
+LEDGER = key_of("billing", 3, "ledger")
+CARDS = key_of("payments", 4, "cards")
+BOTH = ("billing", "payments")
+
+
+@pytest.fixture
+def world():
+    world = World()
+    hold_keys(world, OWN, SHARED, LEDGER, CARDS)
+    world.tokens.held[CLUSTER] = [as_key(OWN), as_key(SHARED)]
+    world.tokens.hidden = 2
+    return world
+
+
+def run(world, folder, line, *users):
+    return hsmctl(world, *shlex.split(line), context=context_with_passwords(folder, *users), folder=folder)
+
+
+def test_all_users_lists_each_key_once_with_its_owner(world, tmp_path):
+    ran = run(world, tmp_path, "key list --all-users", *BOTH)
+    header, *rows = (line.split() for line in ran.out.splitlines()[:5])
+    assert header[-1] == "OWNER"
+    owners = [(row[0], row[-1]) for row in rows]
+    assert owners == [("cards", "payments"), ("invoices", "billing"), ("ledger", "billing"), ("tls", "crypto_user")]
+    assert ran.out.endswith("Covers all 4 keys of 3 crypto users.\n")
+    assert ran.code == ExitCode.OK
+
+
+def test_a_failed_login_leaves_the_rest_of_the_list_and_a_password_that_is_not_stored_is_no_failure(world, tmp_path):
+    context = context_with_passwords(tmp_path, *BOTH)
+    (tmp_path / "payments.password").unlink()
+    failed = hsmctl(world, "key", "list", "--all-users", "-o", "name", context=context)
+    not_stored = run(world, tmp_path, "key list --all-users -o name", "billing")
+    assert (failed.code, not_stored.code) == (ExitCode.PARTIAL, ExitCode.OK)
+    for ran in (failed, not_stored):
+        assert ran.out.split() == ["invoices", "ledger", "tls"]
+        assert "The other one, of payments, was not listed" in ran.err
+
+
+def test_two_owners_of_one_name_keep_their_own_references(world, tmp_path):
+    hold_keys(
+        world,
+        OWN,
+        SHARED,
+        replace(CARDS, check_value="0x111111"),
+        replace(CARDS, reference="0x5", owners={"billing": "full"}),
+    )
+    listed = run(world, tmp_path, "key list --all-users --sharing --filter cards -o json", *BOTH).document["data"]
+    references = {row["owner"]: listed["sharing"][row["uri"]]["reference"] for row in listed["keys"]}
+    assert references == {"payments": CARDS.reference, "billing": "0x5"}
+
+
+@pytest.mark.parametrize("verb", ["key list --filter", "key find"])
+def test_a_filter_by_owner_searches_all_users_and_is_unknown_for_one_that_was_not_listed(world, tmp_path, verb):
+    found = run(world, tmp_path, f"{verb} owner:billing -o name", "billing")
+    assert (found.code, found.out.split()) == (ExitCode.OK, ["invoices", "ledger"])
+    assert "incomplete" not in found.err
+    unknown = run(world, tmp_path, f"{verb} owner:payments", "billing")
+    assert unknown.code == ExitCode.PARTIAL
+    assert "passwords.payments" in unknown.err
+
+
+def test_a_chosen_user_is_listed_alone(world, tmp_path):
+    ran = run(world, tmp_path, "key find owner:billing --crypto-user crypto_user -o name", *BOTH)
+    assert ran.out.split() == ["invoices"]
+    assert run(world, tmp_path, "key list --all-users --crypto-user billing", *BOTH).code == ExitCode.USAGE
+
+
+def test_the_plain_list_keeps_its_rows_and_says_whose_it_leaves_out_without_a_further_login(world, tmp_path):
+    ran = run(world, tmp_path, "key list -o name", *BOTH)
+    assert ran.out.split() == ["invoices", "tls"]
+    assert "Covers 2 of 4 keys. The 2 others, of billing or payments, were not listed." in ran.err
+    assert "hsmctl key list --all-users" in ran.err
+    assert not world.consoles.cluster.attempts
+
+
+def test_the_plain_list_has_no_note_if_it_is_complete(world, tmp_path):
+    world.tokens.hidden = 0
+    assert "--all-users" not in run(world, tmp_path, "key list").err
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "key show ledger",
+        "key show id:03",
+        f"key show {LEDGER.reference}",
+        "key mac ledger /dev/null",
+        "key delete ledger",
+        "key rotate ledger --label new",
+        "key share ledger --with payments",
+        "key share ledger --with crypto_user --owner payments",
+    ],
+)
+def test_a_key_of_another_user_is_refused_with_its_owner(world, tmp_path, line):
+    ran = run(world, tmp_path, line, *BOTH)
+    assert ran.code == ExitCode.CONFLICT
+    assert "it belongs to billing" in ran.err
+    assert "--crypto-user billing" in ran.err
+    assert "--owner" not in ran.err
+
+
+def test_the_public_half_does_not_hide_the_owner_of_a_pair(world, tmp_path):
+    public = key_of("billing", 5, "signer", "public-key", key_type="ec")
+    hold_keys(world, public, key_of("billing", 6, "signer", "private-key", key_type="ec"))
+    world.tokens.held[CLUSTER] = [as_key(public)]
+    assert "it belongs to billing" in run(world, tmp_path, "key sign signer /dev/null --out s.sig", *BOTH).err
+
+
+def test_of_several_owners_none_is_suggested(world, tmp_path):
+    hold_keys(world, LEDGER, key_of("payments", 5, "ledger"))
+    ran = run(world, tmp_path, "key delete ledger", *BOTH)
+    assert "billing, payments each have such a key" in ran.err
+    assert "--crypto-user USER" in ran.err
+
+
+def test_users_that_were_not_searched_are_named_and_a_failed_search_changes_nothing(world, tmp_path):
+    assert "the keys of payments were not searched" in run(world, tmp_path, "key show cards", "billing").err
+    assert "--crypto-user" not in run(world, tmp_path, "key show nothing", *BOTH).err
+    world.consoles.cluster.down["app1"] = Unreachable("app1", "timed out")
+    ran = run(world, tmp_path, "key show cards", *BOTH)
+    assert ran.code == ExitCode.CONFLICT
+    assert "no such key is visible" in ran.err
+
+
+def test_a_change_by_filter_stays_with_its_user_and_a_plan_names_a_chosen_one(world, tmp_path):
+    ran = run(world, tmp_path, "key delete --filter owner:payments --dry-run", *BOTH)
+    assert ran.code == ExitCode.CONFLICT
+    assert "--crypto-user payments" in ran.err
+    plan = run(world, tmp_path, "key delete invoices --crypto-user billing --dry-run -o json", *BOTH).document["data"]
+    assert plan["title"].endswith("invoices as billing")

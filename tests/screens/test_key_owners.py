@@ -1,0 +1,58 @@
+"""The key screen on a cluster whose applications have their own crypto users."""
+
+from dataclasses import replace
+
+from support.screens.stage import opened
+from support.sync.applications import context_with_passwords, hold_keys, owned_key
+from support.world import CLUSTER, World
+
+from hsmctl.app import forms
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
+
+SHARED = owned_key(1, "invoices", "billing", shared={"crypto_user": "full"}, attributes={"encrypt": True})
+LEDGER = owned_key(2, "ledger", "billing", attributes={"encrypt": True})
+OWN = owned_key(3, "tls", "crypto_user", attributes={"encrypt": True})
+
+
+def cluster(*other_keys):
+    world = World()
+    hold_keys(world, SHARED, OWN, *other_keys)
+    world.tokens.held[CLUSTER] = [as_key(SHARED), as_key(OWN)]
+    world.tokens.hidden = len(other_keys)
+    return world
+
+
+def acting_user(stage, verb):
+    values = stage.app.current_screen.form_values(forms.form(("key", verb)))
+    return values and values.get("crypto_user", ("its own",))[0]
+
+
+async def test_a_small_terminal_shows_twelve_keys_with_their_owners_and_commands_act_as_the_owner(tmp_path):
+    more = [replace(LEDGER, reference=f"0x{number:x}", label=f"wage-{number}") for number in range(10, 22)]
+    async with opened(cluster(LEDGER, *more), context_with_passwords(tmp_path, "billing")) as stage:
+        await stage.press("K")
+        await stage.sees("Keys of 2 crypto users", "Covers all 15 keys of 2 crypto users", "wage-18")
+        await stage.sees_line("ledger", "billing")
+        await stage.sees_line("tls", "crypto_user")
+
+        assert (acting_user(stage, "encrypt"), acting_user(stage, "delete")) == ("its own", "billing")  # shared
+        await stage.press("space")
+        assert acting_user(stage, "delete") == "billing"
+        await stage.press("space", "space")
+        assert acting_user(stage, "delete") is None
+        await stage.sees("different owners")
+
+
+async def test_the_fix_of_another_users_key_leaves_an_own_key_of_that_name_alone(tmp_path):
+    attributes = {"encrypt": True, "extractable": True, "modifiable": True}
+    namesake = replace(OWN, reference="0x4", owners={"billing": "full"}, attributes=attributes)
+    world = cluster(namesake)
+    async with opened(world, context_with_passwords(tmp_path, "billing"), size=(120, 40)) as stage:
+        await stage.press("K")
+        await stage.sees_line("tls", "billing", "extractable")
+        await stage.press("home")
+        assert acting_user(stage, "encrypt") == "billing"
+        await stage.enter("arm")
+        world.tokens.held[CLUSTER] = [as_key(namesake)]  # as billing sees the token
+        await stage.press("f")
+        await stage.sees("as billing")
