@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from urllib.parse import quote
@@ -22,9 +21,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import counted
-from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
-from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.initialization.rules.up_steps import needs_activation, needs_signature
 from hsmctl.token.replicas import missing_setting
 
@@ -36,20 +33,18 @@ _SINK_HELP = "Where the generated password is saved. hsmctl asks for it until th
 
 
 def add_hsm(situation: Situation) -> Layout:
-    """Ask for the AZ and the number, and show where the HSMs go and what they cost."""
+    """Ask for the AZ and the number, and show what the HSMs cost."""
     form = situation.form
     cluster = situation.cluster
     if cluster is None or "cluster" not in situation.filled or len(situation.typed.get("zones", ())) > 1:
         return generated(situation)
-    preferred = situation.connection.use(Hsms).old_addresses(cluster)
     is_first = cluster.state is ClusterState.UNINITIALIZED
     context = situation.context
 
     def layout(values: FieldValues) -> Form:
         count = _count(first(values, "count") or "1")
         chosen = first(values, "zones") or _BALANCED
-        balanced_zones = emptiest_zones(cluster, count or 1, preferred)
-        balanced = Pick(_BALANCED, "Balanced", f"adds {_spread(balanced_zones)}")
+        balanced = Pick(_BALANCED, "Balanced", "the plan names the AZ")
         zones = replace(form["zones"], label="AZ", help="Balanced takes the AZs with the fewest HSMs.")
         number = _number_field(form["count"], values, label="Number", suggested="1")
         number = replace(number, default="1", help="They are created one after the other.", hidden=is_first)
@@ -65,10 +60,6 @@ def add_hsm(situation: Situation) -> Layout:
         )
 
     return layout
-
-
-def _spread(zones: Sequence[str]) -> str:
-    return ", ".join(f"{count} in {zone}" for zone, count in sorted(Counter(zones).items()))
 
 
 def _count(text: str) -> int:

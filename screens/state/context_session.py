@@ -339,7 +339,7 @@ class ContextSession:
         self._read_in[cluster.cluster_id] = self.epoch
         self._set_check(cluster, check)
         try:
-            if self.fleet.is_changing(cluster):  # compared with the HSMs from before, a host would seem outdated
+            if self.fleet.unread_runs:  # compared with the HSMs from before, a host would seem outdated
                 await self._read_clusters()
                 cluster = self.fleet.cluster(cluster.cluster_id) or cluster
             async for latest in run_check(self.connection, cluster, check, options or check.options or CheckOptions()):

@@ -89,6 +89,11 @@ class FleetState(NamedTuple):
             return True
         return any(cluster.cluster_id not in self.statuses or self.check(cluster).running for cluster in self.clusters)
 
+    @property
+    def unread_runs(self) -> list[RunningChange]:
+        """The changes from here that are running, or that ended after the clusters were read."""
+        return [run for run in self.runs if run.ended is None or (self.read_at and run.ended > self.read_at)]
+
     def check(self, cluster: Cluster | None) -> SyncCheck:
         """Return the last check of a cluster, or an empty one; without a cluster, that of the context's tokens."""
         from hsmctl.screens.state.sync_check import SyncCheck
@@ -104,11 +109,6 @@ class FleetState(NamedTuple):
         facts = self.facts(cluster)
         stored = facts.last_check if facts else None
         return bool(stored and stored.passed and stored.key_count and self.opened_at and stored.at > self.opened_at)
-
-    def is_changing(self, cluster: Cluster) -> bool:
-        """Return whether an operation that was started here is running on a cluster, or ended after it was read."""
-        ends = [run.ended for run in self.runs if run.plan.cluster_id == cluster.cluster_id]
-        return any(end is None or (self.read_at is not None and end > self.read_at) for end in ends)
 
     def facts(self, cluster: Cluster | None) -> Facts | None:
         """Return what the problems of a cluster were derived from, once its status was read."""

@@ -104,12 +104,9 @@ def _serves(cluster: Cluster) -> bool:
 
 def _shown(status: ClusterStatus, fleet: FleetState, now: datetime) -> tuple[Problem, ...]:
     """Return the problems, with the steps that were started here as running until their effect has been read."""
-    running_verbs = []
-    if status.cluster.cluster_id in fleet.step_checks:
-        running_verbs.append("sync check")
-    if fleet.is_changing(status.cluster):
-        running_verbs += ["hsm ", "client "]
-    return during_repairs(status.problems, running_verbs, now)
+    cluster_id = status.cluster.cluster_id
+    plans = [run.plan for run in fleet.unread_runs if run.plan.cluster_id == cluster_id]
+    return during_repairs(status.problems, now, plans, is_checking=cluster_id in fleet.step_checks)
 
 
 def _hold(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:

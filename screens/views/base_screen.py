@@ -246,9 +246,7 @@ class BaseScreen(DataScreen):
         """Open the fix of the selected problem."""
         from hsmctl.screens.views.fix import fix_action, open_fix
 
-        if self.problem and self.problem.repair and self.problem.repair.title and self.problem.repair.is_running:
-            self.notify("This step is still running")
-        elif action := fix_action(self.selected_fix):
+        if action := fix_action(self.selected_fix):
             await open_fix(self, self.runner, action)
         elif self.problem and (self.problem.mark is Mark.PENDING or self.problem.steps):
             self.notify(self.selected_fix.says or "There is nothing to do but wait", markup=False)

@@ -145,11 +145,7 @@ class ClusterScreen(ClusterBaseScreen):
                 (sample for of_hsm in sessions.values() for sample in of_hsm),
                 key=lambda sample: (sample.at, sample.value),
             )
-            if samples:
-                since = samples[0].at
-            else:
-                since = facts.at
-            self._busiest.show(samples, since, facts.at)
+            self._busiest.show(samples, samples[0].at if samples else facts.at, facts.at)
         self.hsms.show(worst_hsms_first(cluster, self.fleet))
         self.verdict.draw(self._verdict)
         self._facts.draw(self._cluster_lines)

@@ -38,14 +38,9 @@ _TITLES: Mapping[str, str] = {
     "lab up": "Start the lab",
 }
 """What the UI's own ways do."""
-_SHORT_NAMES = {
-    "hsm remove": "remove",
-    "hsm replace": "replace",
-    "hsm add": "add",
-    "hsm list": "cluster",
-    "timeline": "timeline",
-}
-_AFTER_OPERATIONS = ("hsm ", "client ", "add", "remove", "replace")
+_SCREENS = {"hsm list": commands.CLUSTER, "timeline": commands.TIMELINE, "cluster init": commands.INITIALIZATION}
+"""The screens that take the place of shell commands without options."""
+_AFTER_OPERATIONS = ("hsm ", "client ")
 """The beginnings of steps that still seem due while an operation is doing them."""
 _LAB_START_SECONDS = 180.0
 
@@ -64,12 +59,13 @@ class FixAction(NamedTuple):
 
 def fix_action(fix: Fix) -> FixAction | None:
     """Return what `f` does with a fix; None if it has no command."""
-    if line := _short_line(fix.command):
-        return FixAction(fix.title or capital(line), line)
     text = fix.command or fix.says
     suggested = parts_of(text)[0]
     if not isinstance(suggested, Command):
         return FixAction("Copy the command", copied=text) if begins_with_aws(text) else None
+    screen = _SCREENS.get(" ".join(suggested.verb.split()[:2]))
+    if screen and not suggested.options:
+        return FixAction(fix.title or f"Open {screen.title}", screen.name)
     if suggested.verb == "status" and not suggested.options:
         return FixAction("Read again", commands.REFRESH.name)
     if suggested.verb == "client check" and suggested.arguments:
@@ -85,17 +81,6 @@ def fix_action(fix: Fix) -> FixAction | None:
         return FixAction(fix.title or title, shlex.join((command.name, *options)))
     argument = suggested.arguments[0] if command is commands.RESUME else _known_value(suggested, "--reason")
     return FixAction(title, f"{command.name} {argument}".strip(), client=_known_value(suggested, "--client"))
-
-
-def _short_line(command: str) -> str:
-    """Return the UI's own short command for a shell command; nothing if that would drop options."""
-    if not isinstance(command, Command) or command.options:
-        return ""
-    if command.verb.startswith("cluster init "):
-        return commands.INITIALIZATION.name
-    if command.verb in _SHORT_NAMES and len(command.arguments) <= 1:
-        return " ".join((_SHORT_NAMES[command.verb], *command.arguments))
-    return ""
 
 
 def fix_title(fix: Fix) -> str:
@@ -127,7 +112,7 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
     if action.line == "lab up" and screen.session.fleet.error is LAB_STOPPED:
         screen.app.run_worker(_start_lab(screen), group="operation")
         return
-    for run in screen.session.running:
+    for run in (*screen.session.running, *screen.session.fleet.unread_runs):
         is_on_cluster = screen.cluster and run.plan.cluster_id == screen.cluster.cluster_id
         if is_on_cluster and action.line.startswith(_AFTER_OPERATIONS):
             screen.notify("The next step is due when this has ended", title=capital(run.title), markup=False)

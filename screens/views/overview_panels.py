@@ -10,6 +10,7 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
+from hsmctl.screens.widgets.plot import gauge
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import BackupState, Cluster
@@ -227,7 +228,8 @@ def _meter_line(meter: _Meter, width: int, *, roomy: bool) -> Spans:
         percent = "?" if meter.part is None else f"{meter.part:.0%}"
         figure = ((f"{percent:>5}", figure_role),)
     label = f" {capital(meter.what)}".ljust(_LABEL)
-    return (label, TextRole.PLAIN), *_bar(meter.part or 0, max(0, width - _LABEL - figure_width)), *figure
+    bar = gauge(meter.part or 0, max(0, width - _LABEL - figure_width), TextRole.HEADING)
+    return (label, TextRole.PLAIN), *bar, *figure
 
 
 def _used_of_limit(meter: _Meter, figure_role: TextRole) -> Spans:
@@ -235,16 +237,6 @@ def _used_of_limit(meter: _Meter, figure_role: TextRole) -> Spans:
     if meter.part and meter.part > 1:
         return (f" {used}", figure_role), (f" (limit {meter.most:,})", TextRole.MUTED)
     return (f"{used:>7}", figure_role), (f" of {meter.most:,}", TextRole.MUTED)
-
-
-def _bar(part: float, width: int) -> Spans:
-    """Draw a bar in steps of half a cell. Textual's ProgressBar is two widgets, with a timer that never stops."""
-    cells, has_half = divmod(round(min(1.0, part) * width * 2), 2)
-    used = "━" * cells + "╸" * has_half
-    rest = "━" * (width - len(used))
-    if cells and rest and not has_half:
-        rest = "╺" + rest[1:]
-    return (used, TextRole.HEADING), (rest, TextRole.LINE)
 
 
 def _zone_loss(cluster: Cluster) -> Iterator[Spans]:

@@ -129,10 +129,10 @@ def test_a_hold_from_before_the_alarm_is_a_problem_of_its_own():
 def test_the_last_check_of_a_repair_is_in_progress_for_those_who_watch_it():
     problems = judged(missing(holders=(GOOD, NEW), read=True), hsms=(GOOD, NEW), hold=None)
     assert [problem.severity for problem in problems] == ["unknown"]
-    (watched,) = during_repairs(problems, ["sync check"], NOW)
+    (watched,) = during_repairs(problems, NOW, is_checking=True)
     assert watched.severity == "pending"
     assert watched.repair.is_running
-    assert during_repairs(problems, [], NOW + timedelta(days=2)) == problems
+    assert during_repairs(problems, NOW + timedelta(days=2)) == problems
 
 
 def test_the_repair_of_a_failed_hsm_is_one_problem_with_the_same_rows_to_the_end():

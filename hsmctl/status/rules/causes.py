@@ -8,12 +8,15 @@ from datetime import datetime
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.text_format import some
+from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, ranked
 from hsmctl.status.rules.sync_findings import LAST_CHECK
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 
+_VERBS: dict[str, str] = {ClusterAction.CREATE_HSM: "hsm add", ClusterAction.DELETE_HSM: "hsm remove"}
 _OF_CHANGING_HSMS = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
 
 
@@ -101,8 +104,17 @@ def _is_hold_for(problem: Problem, key: Problem, facts: Facts) -> bool:
     return facts.actions.is_hold_for_keys or bool(since and problem.at and problem.at >= since)
 
 
-def during_repairs(problems: Iterable[Problem], running_verbs: Sequence[str], now: datetime) -> tuple[Problem, ...]:
-    """The problems for somebody who watches a repair: one that lacks only its last check is in progress."""
+def during_repairs(
+    problems: Iterable[Problem], now: datetime, running: Sequence[Plan] = (), *, is_checking: bool = False
+) -> tuple[Problem, ...]:
+    """The problems for somebody who watches a repair, and has started these plans or its check.
+
+    One that lacks only its last check is in progress.
+    """
+    actions = {step.action for plan in running for step in plan.steps}
+    running_verbs = [verb for action, verb in _VERBS.items() if action in actions]
+    if is_checking:
+        running_verbs.append("sync check")
     shown = [_during_repair(problem, running_verbs, now) for problem in problems]
     for cause in shown:
         repair = cause.repair

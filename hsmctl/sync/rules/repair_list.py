@@ -120,7 +120,7 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
         RepairRow("Check the keys of the other HSMs", is_checked and current == 2),
         RepairRow(f"Remove {hsm.hsm_id}", is_done=False),
     )
-    is_running = is_leaving or (current == 0 and _is_adding(situation))
+    is_running = is_leaving or (current == 0 and _is_adding(situation) and repair.is_done_by("hsm wait"))
     return replace(repair, title=f"Repair of {hsm.hsm_id}", rows=rows, current=current, is_running=is_running)
 
 
