@@ -465,6 +465,9 @@ class SyncScreen(ClusterOrTokenScreen):
                 row = check.judgement.different[0]
             names = [reading.replica.name for reading in check.judgement.report.readings]
             return caution, listed_steps(token_steps(row, names))
+        for problem in problems:
+            if problem.repair and problem.repair.title and problem.repair.is_running:
+                return caution, problem.repair  # what a check finds meanwhile passes with the step
         if finding:
             known = [problem for problem in problems if problem.repair and problem.about == finding.name]
             if same := [problem for problem in known if problem.part == finding.identity] or known:

@@ -13,10 +13,12 @@ from hsmctl.base.evidence import Ok
 from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.observation import KeyCount, Method, Observation, Scope
+from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.status.rules.causes import during_repairs
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
 from hsmctl.sync.rules.situation import READING_FAILED, EarlierActions, Purchase
 
 MINUTE = timedelta(minutes=1)
@@ -113,6 +115,14 @@ def test_the_repair_of_a_missing_key_is_one_problem_with_the_same_rows_to_the_en
     assert rows(shown, hsms=three, hold=None) == "✓✓✓✓✓✓●-"
     assert rows(shown, CHECKED, hsms=(GOOD, leaving, NEW), hold=None) == "✓✓✓✓✓✓»-"
     assert rows(shown, CHECKED, hsms=(GOOD, NEW), hold=None) == "✓✓✓✓✓✓✓●"
+
+
+def test_the_faulty_hsm_stays_found_while_the_counts_cannot_name_it():
+    cluster = replace(three_hsms(), hsms=(GOOD, FAULTY, NEW))
+    (problem,) = open_problems([missing()], cluster, NOW)
+    unnamed = replace(current_finding(problem, cluster), hsms=(), holders=())
+    (continued,) = with_earlier_looks([unnamed], [problem], cluster, NOW)
+    assert rows(found(continued), hsms=cluster.hsms) == "✓✓✓✓●---"
 
 
 def test_a_step_that_was_left_out_has_no_tick():

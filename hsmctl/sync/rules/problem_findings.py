@@ -90,6 +90,8 @@ def _continued(
     if earlier.since and not is_of_older_key:
         since = min(since, earlier.since)
     finding = replace(finding, since=since, first_hsms=earlier.first_hsms or _hsm_ids(cluster))
+    if not finding.hsms:
+        finding = replace(finding, named_before=earlier.hsms or earlier.named_before)
     return _with_reading(finding, problem, cluster)
 
 

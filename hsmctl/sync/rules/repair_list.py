@@ -144,7 +144,8 @@ class _MissingKeyRows:
             ),
             (),
         )
-        self._faulty_ids = tuple(hsm_id for hsm_id in finding.hsms if hsm_id in first_ids) or self._removed_ids
+        named_ids = finding.hsms or finding.named_before
+        self._faulty_ids = tuple(hsm_id for hsm_id in named_ids if hsm_id in first_ids) or self._removed_ids
 
     def repair(self) -> Repair:
         """The list; only the plain steps if the keys must be checked before anything else can be said."""
@@ -173,11 +174,11 @@ class _MissingKeyRows:
             return _REMOVE
         if _is_adding(self._situation):
             return _ADD
+        if self._joined:
+            return _VERIFY
         if not self._has_waited():
-            return _WAIT if not self._joined else _VERIFY
-        if not self._is_located():
-            return _FIND
-        return _VERIFY if self._joined else _ADD
+            return _WAIT
+        return _ADD if self._is_located() else _FIND
 
     def _rows(self, current: int) -> list[tuple[str, bool]]:
         situation = self._situation
@@ -186,7 +187,7 @@ class _MissingKeyRows:
         faulty = some_hsms(self._faulty_ids)
         is_located = self._is_located()
         find = "Find the faulty HSM"
-        if is_located and self._finding.certainty in (Certainty.PROBABLE, Certainty.CANDIDATES):
+        if is_located and not self._removed_ids and self._finding.certainty is not Certainty.CERTAIN:
             find += f": probably {faulty}"
         elif is_located:
             find += f": {faulty}"

@@ -203,6 +203,8 @@ class CoverageFinding:
     """For a key: it is known not to be older than this."""
     first_hsms: tuple[str, ...] = ()
     """The HSMs that the cluster had when it was first found."""
+    named_before: tuple[str, ...] = ()
+    """The HSMs that an earlier look named, if this one names none, as while a new HSM has no counts."""
 
     @property
     def sentence(self) -> str:

@@ -57,6 +57,7 @@ def to_details(finding: CoverageFinding) -> object:
         "listed_by": finding.listed_by,
         "made_after": finding.made_after,
         "first_hsms": finding.first_hsms,
+        "named_before": finding.named_before,
     }
     return store_advice({name: encoded(value) for name, value in details.items()})
 
@@ -89,6 +90,7 @@ def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
             listed_by=details["listed_by"],
             made_after=_time(details.get("made_after")),
             first_hsms=tuple(details.get("first_hsms", ())),
+            named_before=tuple(details.get("named_before", ())),
         )
     except (KeyError, TypeError, ValueError):
         return None
