@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import some
@@ -24,6 +24,8 @@ from hsmctl.host.io.wheel_files import download_wheels, read_wheels
 from hsmctl.host.rules.client_check import library_beside
 from hsmctl.host.rules.wheels import HostPython, WheelSet
 from hsmctl.token.rules.agent_host import NoPython, install_packages_command
+
+_SAME_PLAN_SECONDS = 5.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,7 +52,9 @@ class KeyPackages(Service):
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
-        self._contents: dict[tuple[WheelSet, str | None], Outcome[tuple[bytes, ...]]] = {}
+        self._contents: dict[tuple[WheelSet, str | None], tuple[bytes, ...]] = {}
+        self._failures: dict[WheelSet, tuple[float, HsmctlError]] = {}
+        """When a download has failed, and why."""
         self._fetching = threading.Lock()
 
     @property
@@ -134,18 +138,22 @@ class KeyPackages(Service):
         return Step(action=AccessAction.INSTALL_PACKAGES, says=says, inputs=inputs.stored())
 
     def _fetch(self, wheel_set: WheelSet, folder: str | None) -> tuple[bytes, ...]:
-        """Once for all hosts, also if it fails: pip takes long to give up."""
         with self._fetching:
             if (wheel_set, folder) not in self._contents:
-                try:
-                    contents = read_wheels(wheel_set, Path(folder)) if folder else download_wheels(wheel_set)
-                    self._contents[wheel_set, folder] = Ok(contents)
-                except HsmctlError as error:
-                    self._contents[wheel_set, folder] = Failed(error)
-        outcome = self._contents[wheel_set, folder]
-        if isinstance(outcome, Failed):
-            raise outcome.error
-        return outcome.value
+                contents = read_wheels(wheel_set, Path(folder)) if folder else self._download(wheel_set)
+                self._contents[wheel_set, folder] = contents
+            return self._contents[wheel_set, folder]
+
+    def _download(self, wheel_set: WheelSet) -> tuple[bytes, ...]:
+        """The other hosts of a plan share a failure, because pip takes long to give up."""
+        failed_at, failure = self._failures.get(wheel_set, (0.0, None))
+        if failure and self.clock.monotonic() - failed_at < _SAME_PLAN_SECONDS:
+            raise failure
+        try:
+            return download_wheels(wheel_set)
+        except HsmctlError as error:
+            self._failures[wheel_set] = (self.clock.monotonic(), error)
+            raise
 
     def _install(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _InstallInputs.of(step.inputs)

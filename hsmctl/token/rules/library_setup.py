@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.settings.hints import config_unset, set_token_cluster
 from hsmctl.base.text_format import printable
 from hsmctl.token.rules.key_availability import NEEDED_HSMS
 from hsmctl.token.rules.replica import Replica
@@ -68,7 +69,9 @@ def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Seque
         Unreachable: the entry is wrong.
     """
     what = f"cannot read {_cluster_id(replica)} through token {replica.name}"
-    fix = "remove slot from its entry, and set cluster there; hsmctl finds the slot"
+    fix = "let hsmctl find the slot: " + config_unset(f"tokens.{replica.name}.slot")
+    if not replica.cluster_id:
+        fix = "if the entry is for another cluster, say so: " + set_token_cluster(replica.name)
     if all(slot.slot_id != slot_id for slot in slots):
         raise Unreachable(what, f"the library has no slot {slot_id}, only: {_listed(slots)}", fix)
     alike = [slot for slot in slots if (slot.label, slot.serial) == (own.label, own.serial)]
