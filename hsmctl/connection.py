@@ -226,6 +226,13 @@ class Connection:
         if self.context.kind is ContextKind.LAB:
             check_lab_runs(self.settings.lab_home)
 
+    def extend_time_limit(self, seconds: float) -> None:
+        """Give AWS so many seconds from now, for a command that learns late how long it may take."""
+        if self.time_limit is not None:
+            self.time_limit = max(self.time_limit, seconds)
+            if "aws" in vars(self):
+                self.aws.extend_time_limit(seconds)
+
     @property
     def aws_requests(self) -> int:
         """The number of requests sent to AWS. Counting does not open the session, which tokens alone do not need."""

@@ -167,6 +167,11 @@ class Aws:
         """The cloudhsmv2 service."""
         return ControlPlane(self._named_region, partial(self._cloudhsm, self._tries), self._changing, self._in_time)
 
+    def extend_time_limit(self, seconds: float) -> None:
+        """Let reads go on for so many seconds from now, if there is a time limit and it ends earlier."""
+        if self._time_limit is not None:
+            self._time_limit = max(self._time_limit, time.monotonic() - self._began + seconds)
+
     def with_profile(self, profile: str | None) -> Aws:
         """A session with another profile, and with the region, the endpoint and the time limit of this one."""
         return Aws(

@@ -160,6 +160,7 @@ class SyncChecks(Service):
         limit = request.seconds or max(request.shortest_seconds, comparison_seconds(len(replicas), deep=request.deep))
         if request.seconds is None and all(replica.cluster_id and not replica.is_single_hsm for replica in replicas):
             limit = max(limit, EVIDENCE_SECONDS)  # each is read through a client host, and as several users
+        self._extend_time_limit(request, limit)
         memory = Memory()
         if cluster_id := only_cluster(replicas):
             memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
@@ -248,7 +249,9 @@ class SyncChecks(Service):
         deadline = self._deadline(target, request)
         if deadline is None:
             with alarm(EVIDENCE_SECONDS, time_limit_error):
-                return self._cluster_result(target.cluster(), levels, request.client, request.requirements, None)
+                cluster = target.cluster()
+                self._extend_time_limit(request, EVIDENCE_SECONDS)
+                return self._cluster_result(cluster, levels, request.client, request.requirements, None)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         return self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
 
@@ -258,6 +261,7 @@ class SyncChecks(Service):
         deadline = began + (request.seconds or EVIDENCE_SECONDS)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         deadline = began + (request.seconds or each_hsm_seconds(len(cluster.active_hsms)))
+        self._extend_time_limit(request, deadline - began)
         try:
             seconds = (deadline - self.clock.monotonic()) * _PART_FOR_HSMS
             result = self.read_each_hsm(cluster, request.client, seconds=seconds, may_prompt=True)
@@ -309,6 +313,7 @@ class SyncChecks(Service):
         """Add the evidence of the clusters behind the tokens, as far as it can be read."""
         deadline = self._deadline(target, request)
         aws_deadline = deadline or self.clock.monotonic() + EVIDENCE_SECONDS
+        self._extend_time_limit(request, EVIDENCE_SECONDS)
         clusters = []
         try:
             for cluster in within(find_clusters, "AWS", clock=self.clock, deadline=aws_deadline):
@@ -330,6 +335,11 @@ class SyncChecks(Service):
         return evidence_result(
             cluster, levels, report, requirements, required_users(self.connection.context_of(cluster))
         )
+
+    def _extend_time_limit(self, request: SyncRequest, seconds: float) -> None:
+        """A command without --timeout starts with the shortest limit, which must not fail later requests to AWS."""
+        if request.seconds is None:
+            self.connection.extend_time_limit(seconds)
 
     def _deadline(self, target: Target, request: SyncRequest) -> float | None:
         """The monotonic time by which the evidence must be read; None for a command without a time limit."""

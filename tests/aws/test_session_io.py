@@ -224,6 +224,13 @@ def test_a_silent_service_fails_within_the_time_limit() -> None:
             assert time.monotonic() - began < 4
 
 
+def test_a_time_limit_can_be_extended_but_not_shortened() -> None:
+    aws = Aws(region=REGION, access_key_id=KEY_ID, secret_access_key=Secret("x"), time_limit=1.0)
+    aws.extend_time_limit(180.0)
+    aws.extend_time_limit(5.0)
+    assert aws._left() > 170
+
+
 def test_a_dead_endpoint_is_unreachable() -> None:
     with pytest.raises(Unreachable, match="cloudhsm:DescribeClusters: Could not connect"):
         connect("http://127.0.0.1:1").plane.clusters()

@@ -18,6 +18,8 @@ from hsmctl.host.rules.user import Role
 from hsmctl.integration.service_keys import find_replicas
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.open_problems import unclosed
+from hsmctl.sync.checks import KnownTarget, SyncChecks
+from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.token.rules.replica import Replica
 
 CLONE = "cluster-b2b3c4d5e6f"
@@ -186,6 +188,16 @@ def test_the_file_for_aws_support_names_no_user(world):
     file = world.folder / "case.json"
     assert world.run(f"sync evidence --via lab-node --out {file}", world.lab_context()).code == 0
     assert "payments" not in file.read_text()
+
+
+@pytest.mark.parametrize("options", [{}, {"via": "each-hsm"}, {"reads_tokens": True}, {"seconds": 10.0}])
+def test_aws_has_the_whole_default_time_limit_for_late_requests(world, options):
+    connection = world.hsmctl(world.context("payments"), folder=world.folder)
+    connection.time_limit = 10.0
+    extensions = []
+    world.aws.extend_time_limit = extensions.append
+    connection.use(SyncChecks).check(KnownTarget(connection, three_hsms()), SyncRequest(**options))
+    assert set(extensions) == (set() if "seconds" in options else {180.0})
 
 
 def test_an_integration_needs_no_token_entry(world):

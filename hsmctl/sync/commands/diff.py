@@ -158,6 +158,7 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
         seconds = deadline
     elif any(map(is_id, names)) and not session.connection.context.conveniences.hsms_are_tokens:
         seconds = EVIDENCE_SECONDS
+        session.connection.extend_time_limit(seconds)
     request = SyncRequest(names=names, reads_tokens=True, deep=deep, confirmed=yes, command=command, seconds=seconds)
     target = TypedTarget(session, None)
     report = session.connection.use(SyncChecks).compare(target, request, target.show_progress).report
