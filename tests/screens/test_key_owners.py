@@ -54,5 +54,6 @@ async def test_the_fix_of_another_users_key_leaves_an_own_key_of_that_name_alone
         assert acting_user(stage, "encrypt") == "billing"
         await stage.enter("arm")
         world.tokens.held[CLUSTER] = [as_key(namesake)]  # as billing sees the token
-        await stage.press("f")
-        await stage.sees("as billing")
+        await stage.pilot.press("f")
+        await stage.sees("Change tls as billing")
+        await stage.press("escape")
