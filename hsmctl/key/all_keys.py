@@ -29,6 +29,7 @@ from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import KeyListing
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.replicas import NoLibrary
+from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Inventory, Replica
 
@@ -124,7 +125,7 @@ class AllKeyListings(Service):
 def visible_keys(listing: Listing, counted_keys: int | None = None) -> AllKeys:
     """The keys of a token's own user, where nothing is known of other users."""
     inventory = listing.inventory
-    if not listing.replica.cluster_id:
+    if not listing.replica.cluster_id and not is_cloudhsm(listing.replica):
         return AllKeys(replica=listing.replica, inventory=inventory)
     scope = token_scope(inventory, counted_keys=counted_keys)
     return AllKeys(replica=listing.replica, inventory=inventory, scope=scope)

@@ -5,10 +5,12 @@ from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
-from support.sync.applications import context_with_passwords, hold_keys, owned_key
+from support.sync.applications import context_with_passwords, hold_keys, owned_key, stored_password
 from support.world import CLUSTER, World
 
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.settings import Context
+from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 
 OWN = owned_key(1, "tls", "crypto_user")
@@ -104,6 +106,14 @@ def test_without_a_client_host_the_other_users_are_unknown(world, tmp_path):
     ran = run(world, tmp_path, "key lint --rule KY-01 -o json", "billing", "payments")
     assert ran.code == ExitCode.PARTIAL
     assert ran.document["data"]["key_scope"]["unlisted"] is None
+
+
+@pytest.mark.parametrize(("module", "code"), [("libcloudhsm_pkcs11.so", ExitCode.PARTIAL), ("other.so", ExitCode.OK)])
+def test_cloudhsms_library_has_other_users_although_its_token_names_no_cluster(world, tmp_path, module, code):
+    password = stored_password(tmp_path, "crypto_user")
+    token = TokenEntry(name="hsm", module=f"/lib/{module}", user="crypto_user", password=password)
+    ran = hsmctl(world, "key", "lint", "--rule", "KY-01", context=Context(name="tokens", tokens=(token,)))
+    assert ran.code == code
 
 
 def test_a_chosen_user_is_checked_alone(world, tmp_path):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from hsmctl.base.settings.hints import set_token_cluster
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.key.rules.token_scope import UNREADABLE_FIX
@@ -33,6 +34,8 @@ class AllKeys:
         if self.scope is None or self.scope.complete or self.replica.user:
             return None
         fix = self.scope.fix
-        if self.scope.unlisted is None and isinstance(self.reports, Doubt):
+        if not self.replica.cluster_id:
+            fix = set_token_cluster(self.replica.name)
+        elif self.scope.unlisted is None and isinstance(self.reports, Doubt):
             fix = self.reports.fix
         return Doubt("; ".join((self.scope.line.removesuffix("."), *self.scope.failures)), fix)
