@@ -34,7 +34,7 @@ from hsmctl.key.rules.key_age import KeyOrigins, ages_of
 from hsmctl.key.rules.key_conditions import KeyAge
 from hsmctl.key.rules.lint import KeyRecords, LintOptions, judge
 from hsmctl.key.rules.lint_rules import Doubt, Violation
-from hsmctl.key.rules.sharing import Reports, reports_of
+from hsmctl.key.rules.sharing import Reports, reports_of, users_of
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.key_listing import KeyListings
@@ -322,15 +322,21 @@ def key_rows(
             return _everywhere(cli.connected, _CLI)
         return unchecked
 
+    def report_of(key: Key) -> ReportedKey | None:
+        """A key that is newer than the reports must not get that of another user's key with the same name."""
+        report = only_match(key, reports or checked_reports)
+        if report and report.owner and not key.owner and not report.is_visible_to(user):
+            return None
+        return report
+
     def row_of(group: KeyGroup) -> KeyRow:
         halves = group.key, *group.public
-        half_reports = [only_match(half, reports or checked_reports) for half in halves]
+        half_reports = [report_of(half) for half in halves]
         sync = min(map(sync_of, halves, half_reports), key=lambda half_sync: rank(half_sync.mark))
         broken = [violation for half in halves for violation in violations.get(_distinct(half), ())]
         broken.sort(key=lambda violation: rank(lint_mark(violation)))
         age = ages.get(group.key)
-        report = half_reports[0]
-        is_foreign = bool(report and report.owner and not report.is_visible_to(user))
+        is_foreign = user not in users_of(group.key, reports or {}, user)
         row = KeyRow(group, sync.mark, sync.brief, sync, broken, half_reports, age, is_foreign)
         if broken and not sync.differs:
             return row._replace(mark=lint_mark(broken[0]), status=_lint_words(broken[0]))

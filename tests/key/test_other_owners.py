@@ -126,6 +126,9 @@ def test_the_public_half_does_not_hide_the_owner_of_a_pair(world, tmp_path):
     hold_keys(world, public, key_of("billing", 6, "signer", "private-key", key_type="ec"))
     world.tokens.held[CLUSTER] = [as_key(public)]
     assert "it belongs to billing" in run(world, tmp_path, "key sign signer /dev/null --out s.sig", *BOTH).err
+    deletion = run(world, tmp_path, "key delete signer --dry-run")
+    assert deletion.code == ExitCode.CONFLICT
+    assert "--crypto-user billing" in deletion.err
 
 
 def test_of_several_owners_none_is_suggested(world, tmp_path):

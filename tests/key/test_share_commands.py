@@ -63,14 +63,14 @@ def test_the_keys_of_another_user_are_shared_with_the_login_of_their_owner(tmp_p
 
 
 def test_other_commands_and_a_context_without_a_crypto_user_still_need_a_token(tmp_path: Path) -> None:
-    for words, context, table in (
-        (("key", "share", LABEL, "--with", "bob"), replace(aws_context(), user=""), "clients"),
-        (("key", "disable", LABEL), aws_context(), "clients"),
-        (("sync", "diff", "orders", "copy"), aws_context(), "tokens"),
+    for words, context, advice in (
+        (("key", "share", LABEL, "--with", "bob"), replace(aws_context(), user=""), "config setup"),
+        (("key", "disable", LABEL), aws_context(), "config setup"),
+        (("sync", "diff", "orders", "copy"), aws_context(), "config set"),
     ):
         ran = hsmctl(cluster(), *words, context=context, folder=tmp_path)
         assert ran.code != 0
-        assert f"hsmctl config set {table}." in ran.err
+        assert f"hsmctl {advice}" in ran.err
 
 
 QUORUM = {"manage_quorum": 2, "use_quorum": 2, "shared": {"bob": "full"}}
