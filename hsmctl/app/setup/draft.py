@@ -51,7 +51,7 @@ class Conversation:
                 raise
             except HsmctlError as error:
                 self.fail(error)
-                answer = self.ask(replace(question, default="", about=""))
+                answer = self.ask(replace(question, default=""))
             else:
                 return True
         return False

@@ -20,7 +20,7 @@ from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.user import KMS_USER, HsmUser
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 
-_PLACES = "secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER, command:PROGRAM or prompt"
+_PLACES = "Give a place, not the password: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER or prompt."
 
 
 class UserSetup:
@@ -51,12 +51,10 @@ class UserSetup:
             self._tell_what_is_there(names)
             given = {name: self._given_source(name) for name in names}
             known = [name for name in names if self._is_known(name) and not given[name]]
-            about = f"Each sees only its own keys. Give the place of a password, not the password: {_PLACES}."
             for name in names:
                 if name not in known:
-                    question = Question(text=f"Where is the password of {name}?", about=about)
+                    question = Question(text=f"Where is the password of {name}?", about=_PLACES)
                     self._add(console, name, question, given[name])
-                    about = ""
             if known:
                 self._test_known(console, known)
         return self._allowed
@@ -73,7 +71,7 @@ class UserSetup:
                 raise
             except HsmctlError as error:
                 self._conversation.fail(error)
-                self._add(console, name, Question(text=f"Where is the current password of {name}?"), "")
+                self._add(console, name, Question(text=f"Where is the current password of {name}?", about=_PLACES), "")
             else:
                 self._allowed.append(name)
 

@@ -13,6 +13,7 @@ from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.repairs import stored_login_hint
+from hsmctl.base.text_format import some
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
@@ -220,7 +221,8 @@ def _advise_setting(session: Session, result: EvidenceResult) -> None:
     elif EvidenceLevel.LOGIN in result.levels and not any(entry.user for entry in context.tokens):
         failed_without_terminal = EvidenceLevel.LOGIN in evidence.failures and not session.out.interactive
         if not (context.user and context.password) or (failed_without_terminal and not is_stored(context.password)):
-            session.out.advise("to check keys too, " + stored_login_hint(has_user=bool(context.user)))
+            owners = some([user.name for user in evidence.users if user.may_own_keys]) or "crypto users"
+            session.out.advise(f"to check the keys of {owners} too, " + stored_login_hint(has_user=bool(context.user)))
 
 
 def _show_comparison(session: Session, result: ComparisonResult, request: SyncRequest) -> int:
