@@ -53,6 +53,8 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
         return Sources(levels=frozenset(all_levels[: all_levels.index(EvidenceLevel(via)) + 1]))
     has_several_tokens = _compares_tokens(context, cluster_id)
     all_tokens = has_several_tokens and not (request.names or context.conveniences.hsms_are_tokens)
+    if request.reads_tokens and cluster_id and not cluster_tokens(context, cluster_id):
+        all_tokens = False  # other tokens that agree say nothing about the named cluster
     if via or request.reads_tokens or not has_evidence(context, cluster_id):
         return Sources(compares=True, all_tokens=all_tokens)
     if has_several_tokens:

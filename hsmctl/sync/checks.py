@@ -248,10 +248,9 @@ class SyncChecks(Service):
         """Without a time limit, a command has time for typing a password and for a host that lists many keys."""
         deadline = self._deadline(target, request)
         if deadline is None:
+            self._extend_time_limit(request, EVIDENCE_SECONDS)
             with alarm(EVIDENCE_SECONDS, time_limit_error):
-                cluster = target.cluster()
-                self._extend_time_limit(request, EVIDENCE_SECONDS)
-                return self._cluster_result(cluster, levels, request.client, request.requirements, None)
+                return self._cluster_result(target.cluster(), levels, request.client, request.requirements, None)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         return self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
 
@@ -259,6 +258,7 @@ class SyncChecks(Service):
         """The HSMs one by one, or else the evidence of the whole cluster."""
         began = self.clock.monotonic() - target.age()
         deadline = began + (request.seconds or EVIDENCE_SECONDS)
+        self._extend_time_limit(request, EVIDENCE_SECONDS)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         deadline = began + (request.seconds or each_hsm_seconds(len(cluster.active_hsms)))
         self._extend_time_limit(request, deadline - began)
@@ -337,7 +337,7 @@ class SyncChecks(Service):
         )
 
     def _extend_time_limit(self, request: SyncRequest, seconds: float) -> None:
-        """A command without --timeout starts with the shortest limit, which must not fail later requests to AWS."""
+        """A command without --timeout starts with the shortest limit, which must not fail its requests to AWS."""
         if request.seconds is None:
             self.connection.extend_time_limit(seconds)
 

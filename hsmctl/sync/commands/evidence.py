@@ -24,7 +24,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
-from hsmctl.sync.rules.result import EvidenceResult
+from hsmctl.sync.rules.result import EvidenceResult, SyncResult
 from hsmctl.sync.rules.time_limits import COMPARISON_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
@@ -73,11 +73,14 @@ def evidence_sync(
     """
     request = SyncRequest(via=via, seconds=deadline if typed("deadline") else None)
     all_clusters: Sequence[Cluster] = ()
-    if choose_sources(session.connection.context, request, cluster).compares:
-        request = replace(request, reads_tokens=True)  # the file holds either a comparison or evidence
-        all_clusters = _clusters(session, (deadline - session.age()) / 2)  # first: a frozen HSM uses all the time
+    checks = session.connection.use(SyncChecks)
     target = TypedTarget(session, cluster)
-    result = session.connection.use(SyncChecks).check(target, request, target.show_progress)
+    result: SyncResult
+    if choose_sources(session.connection.context, request, cluster).compares:  # the file holds only one of the two
+        all_clusters = _clusters(session, (deadline - session.age()) / 2)  # first: a frozen HSM uses all the time
+        result = checks.compare(target, request, target.show_progress)
+    else:
+        result = checks.check(target, request)
     report = result.report
     if isinstance(result, EvidenceResult):
         clusters = [result.cluster]
