@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from hsmctl.base.clock import Clock
     from hsmctl.base.settings.entries import TokenEntry
     from hsmctl.change.operations import Operations
+    from hsmctl.change.rules.new_settings import NewSettings
     from hsmctl.change.rules.plan import Plan, Precondition, Step
     from hsmctl.change.storage import Holds, Journal, Locks
     from hsmctl.change.surroundings import Surroundings
@@ -113,6 +114,21 @@ class Connection:
         self._parts = {}
         for name in outdated:
             vars(self).pop(name, None)
+
+    def use_new_settings(self, new: NewSettings | None) -> None:
+        """Go on with the settings of a plan."""
+        from hsmctl.change.saving import context_with
+
+        self.use_settings(replace(self.settings, context=context_with(self.context, new)))
+
+    def with_new_settings(self, new: NewSettings | None) -> Connection:
+        """The same connection as it is with the settings of a plan, whether or not they are saved."""
+        if new is None:
+            return self
+        _ = self.clients, self.consoles  # made now, so that both use the same connections to hosts
+        twin = copy(self)
+        twin.use_new_settings(new)
+        return twin
 
     def as_user(self, user: Login) -> Connection:
         """The same connection for services that log in to every token as this crypto user."""

@@ -13,9 +13,11 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
+from hsmctl.base.settings.hints import config_unset
 from hsmctl.base.text_format import some
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.uses import Uses
@@ -90,7 +92,9 @@ class ClientAdmissions(Service):
         test = _step(AccessAction.CONNECT_HOST, f"test that {host} connects to every HSM", inputs, ())
         steps.append(replace(test, effect=Effect.WAIT))
         warnings = tuple(self._addition_warnings(cluster, host, new_peers))
-        return replace(setup, title=f"add client {host} to {cluster_id}", steps=tuple(steps), warnings=warnings)
+        title = f"add client {host} to {cluster_id}"
+        settings = self._host_settings(cluster, host)
+        return replace(setup, title=title, steps=tuple(steps), warnings=warnings, settings=settings)
 
     def plan_remove(self, cluster: Cluster, host: str) -> Plan:
         """Plan to take back the rules that hsmctl added and only this host needs. The host itself is not contacted.
@@ -109,7 +113,8 @@ class ClientAdmissions(Service):
         if not kept_reasons:
             warnings.append(f"applications on {host} can no longer connect to the HSMs")
         warnings.append(
-            f"the files on {host} stay, with the HSMs' addresses; remove its entry from the context yourself"
+            f"the files on {host} stay, with the HSMs' addresses; to remove it from the context: "
+            + config_unset(f"clients.{host}")
         )
         warnings.append("to use it for another cluster: " + Command("client configure", host, cluster=Blank("CLUSTER")))
         title = f"remove client {host} from {cluster.cluster_id}"
@@ -154,9 +159,14 @@ class ClientAdmissions(Service):
             yield f"{host} will not connect: {_sentence(finding)}; fix: " + finding.fix
         if unread and not obstacles:
             yield f"could not check the network between {host} and the HSMs: {unread}"
-        if host not in self.connection.host_names(cluster, [host]):
-            add = own_section(self.context, cluster, self.account.described).command({"clients": host}, add=True)
-            yield f"other commands use {host} for this cluster only after: " + add
+
+    def _host_settings(self, cluster: Cluster, host: str) -> NewSettings | None:
+        if host in self.connection.host_names(cluster, [host]):
+            return None
+        section = own_section(self.context, cluster, self.account.described)
+        return NewSettings(
+            about=f"{host} as a host of the cluster", values={"clients": host}, section=section, add=True
+        )
 
     def _obstacles(self, cluster: Cluster, host: str) -> tuple[list[NetFinding], str]:
         """What `net explain` finds in the way, one finding for each fix, and why it could not read everything."""

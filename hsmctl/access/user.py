@@ -19,6 +19,7 @@ from hsmctl.access.password_sharing import PasswordSharing
 from hsmctl.access.passwords import Passwords
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, MfaInputs, RoleInputs, UserInputs
 from hsmctl.access.user_keys import add_key_checks
+from hsmctl.access.user_settings import UserSettings
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, Partial, UsageError
@@ -179,6 +180,8 @@ class UserAccounts(AdminPlans):
         plan = self._user_plan(cluster, access, f"create user {name}", steps, ChangeEffects(user=name), sink)
         place = self.use(Passwords).place(name, sink, cluster)
         reuse_warnings = self.use(PasswordSharing).reuse_warnings(cluster, name, place)
+        if role is Role.CRYPTO_USER:
+            plan = replace(plan, settings=self.use(UserSettings).after_creation(cluster, name, place))
         return replace(plan, warnings=(*plan.warnings, *reuse_warnings))
 
     def plan_delete(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
@@ -191,6 +194,7 @@ class UserAccounts(AdminPlans):
         steps = (*_delete_steps(access, user), _check_step(access, user.name, gone=True))
         effects = ChangeEffects(user=user.name, loses=user.name, service=QuorumTopic.USER)
         plan = self._plan(cluster, access, f"delete user {user.name}", steps, effects)
+        plan = replace(plan, settings=self.use(UserSettings).after_deletion(cluster, user.name))
         if not user.may_own_keys:
             return plan
         return add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))

@@ -28,7 +28,7 @@ from hsmctl.cli.verb import Noun, Shared, Verb
 if TYPE_CHECKING:
     from hsmctl.connection import Connection
 
-_OURS = frozenset({"dry_run", "confirm", "break_glass", "update_clients", "allow_stale_clients"})
+_OURS = frozenset({"dry_run", "confirm", "break_glass", "save", "update_clients", "allow_stale_clients"})
 """Options that a form leaves out: the UI confirms plans in its own window, which also asks about client hosts,
 and allows changes with `:arm`."""
 

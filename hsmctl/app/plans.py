@@ -98,7 +98,11 @@ def playbook_of(connection: Connection, noun: str) -> Playbook:
     if noun not in _PLAYBOOKS:
         raise Conflict(f"an operation of {noun}", "this version of hsmctl cannot resume it", "use the newer hsmctl")
     module, name = _PLAYBOOKS[noun]
-    found: Playbook = connection.use(getattr(import_module(module), name)).playbook()
+    from hsmctl.change.saving import saving_playbook
+
+    found = saving_playbook(
+        connection.use(getattr(import_module(module), name)).playbook(), connection.use_new_settings
+    )
     return replace(found, surroundings=connection.surroundings, afterwards=partial(_recheck, connection))
 
 

@@ -49,6 +49,7 @@ class ChangeOptions:
     dry_run: bool = False
     confirm: str | None = None
     break_glass: str = ""
+    save: bool = False
     clients: ClientOptions | None = None
     """Set for a command that adds or deletes HSMs."""
 
@@ -98,6 +99,19 @@ def updates_clients(function: Callable[..., int]) -> Callable[..., int]:
     return call
 
 
+def saves_settings(function: Callable[..., int]) -> Callable[..., int]:
+    """Add `--save` to a command whose plan can have settings; it stands below `@changes`."""
+
+    @functools.wraps(function)
+    def call(*values: object, options: ChangeOptions, save: bool, **named: object) -> int:
+        return function(*values, options=replace(options, save=save), **named)
+
+    click.option(
+        "--save", is_flag=True, help="Record the change in the context. Default: print the command that does."
+    )(call)
+    return call
+
+
 def run_change(
     session: Session,
     options: ChangeOptions,
@@ -128,7 +142,7 @@ def run_change(
     plan = session.with_warnings(connection, plan)
     if options.clients is not None:
         plan = session.with_clients(connection, plan, options.clients)
-    plan = connection.operations.with_preconditions(plan)
+    plan = _with_saving(session, options, connection.operations.with_preconditions(plan))
     if options.dry_run:
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(plan_view(plan), plan_document(plan), region=plan.region, code=code)
@@ -149,7 +163,32 @@ def run_change(
     if finish is not None:
         return finish(plan, events)
     finished = run_with_progress(session, events)
-    return session.show(CHANGE, completed(session, finished, plan), region=plan.region)
+    warnings = settle_settings(session, plan, save=False)
+    return session.show(CHANGE, completed(session, finished, plan), region=plan.region, warnings=warnings)
+
+
+def _with_saving(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
+    from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
+
+    if options.save:
+        return with_save_step(plan, SavedContext.current(session.connection.settings, session.environ))
+    if options.dry_run:
+        return with_save_advice(plan)
+    return plan
+
+
+def settle_settings(session: Session, plan: Plan, *, save: bool) -> tuple[str, ...]:
+    """Save the settings of a finished plan that no step has saved, or return the warning with their command."""
+    from hsmctl.change.saving import SavedContext, context_with
+
+    connection = session.connection
+    if plan.settings is None or context_with(connection.context, plan.settings) == connection.context:
+        return ()
+    if not save:
+        return (plan.settings.advice,)
+    SavedContext.current(connection.settings, session.environ).save(plan.settings)
+    session.out.say(f"saved {plan.settings.about} in the context {connection.context.name}")
+    return ()
 
 
 def completed(session: Session, finished: OperationFinished, plan: Plan) -> CompletedChange:

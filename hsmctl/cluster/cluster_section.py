@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import ID_PREFIX
@@ -30,6 +31,14 @@ def own_section(context: Context, cluster: Cluster, list_clusters: Callable[[], 
         if is_namesake and other.state is not ClusterState.DELETED and _uses_section_by_name(context, other):
             return ClusterSection(cluster.cluster_id, like=cluster.name)
     return ClusterSection(cluster.name)
+
+
+def section_if_needed(context: Context, cluster: Cluster, account: Account) -> ClusterSection | None:
+    """Where a cluster's own settings go; None if the context has just this cluster, and no section for it."""
+    has_section = cluster.cluster_id in context.cluster or cluster.name in context.cluster
+    if not has_section and len(account.clusters()) == 1:
+        return None
+    return own_section(context, cluster, account.described)
 
 
 def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> tuple[str, ...]:

@@ -22,6 +22,7 @@ from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, config_set
 from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.cluster_section import new_section
 from hsmctl.cluster.clusters import AFTER_RESTORE, Clusters
@@ -45,6 +46,7 @@ from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Pro
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
+from hsmctl.initialization.new_cluster_settings import NewClusterSettings
 from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
 from hsmctl.initialization.rules.up_steps import (
     NOUN,
@@ -149,6 +151,21 @@ class ClusterUp(Service):
             warnings = tuple(warning for warning in creation.warnings if warning not in AFTER_RESTORE)
             creation_proofs = Proofs(creation.preconditions, warnings)
             cluster = self.planned_cluster(new)
+        inherited = None
+        if original := self._backed_up_cluster(new.backup):
+            inherited = self.use(NewClusterSettings).inherited(cluster, original)
+        planner = self.connection.with_new_settings(inherited).use(ClusterUp)
+        return planner.plan_for(cluster, request, new, creation_proofs, inherited)
+
+    def plan_for(
+        self,
+        cluster: Cluster,
+        request: UpRequest,
+        new: NewCluster,
+        creation_proofs: Proofs,
+        inherited: NewSettings | None,
+    ) -> Plan:
+        """The second half of `plan`, on a connection that has the `inherited` settings of a restored cluster."""
         hosts = self.use(UpHosts).choose(cluster, may_switch=bool(request.switch_client))
         anchor = self._anchor(cluster, request, hosts)
         target = self._target(cluster, request, new, hosts, anchor)
@@ -177,7 +194,7 @@ class ClusterUp(Service):
         plan = self.connection.plan(
             NOUN,
             f"{action} {request.name} with {counted(request.hsms, 'HSM')} in {self.account.region}",
-            existing,
+            cluster if cluster.cluster_id else None,
             steps,
             proofs.preconditions,
             subject=request.name,
@@ -186,7 +203,11 @@ class ClusterUp(Service):
         )
         confirmed_by = request.name if plan.steps else ""
         reasons = {SWITCH_CLIENT: request.switch_client, ALLOW_UNREACHABLE: request.allow_unreachable}
-        return replace(plan, confirmed_by=confirmed_by).waiving(reasons)
+        authority = request.authority if self._is_chosen_ca(request, anchor) else {}
+        settings = self.use(NewClusterSettings).missing(
+            cluster, authority=authority, hosts=hosts.to_list, inherited=inherited
+        )
+        return replace(plan, confirmed_by=confirmed_by, settings=settings).waiving(reasons)
 
     def planned_cluster(self, new: NewCluster) -> Cluster:
         """The cluster that these options will make; a restored one has the certificate of its original."""
@@ -368,20 +389,35 @@ class ClusterUp(Service):
         why = "neither the context nor a client host has the certificate of the CA that signed it"
         raise Conflict(f"the CA of {cluster.cluster_id or request.name} is unknown", why, "--trust-anchor FILE")
 
+    def _is_chosen_ca(self, request: UpRequest, anchor: str | None) -> bool:
+        """Whether the options name the cluster's CA; another one may have signed it."""
+        choice = request.authority
+        if anchor is None:
+            return True
+        if choice.get("ca") == "new" and Path(choice["certificate"]).exists():  # an earlier run has created it
+            choice = {**choice, "ca": "file"}
+        chosen = self.use(NamedAuthorities).known_certificate(choice)
+        return chosen is not None and chosen.split() == anchor.split()
+
     def _cas_of_original(self, request: UpRequest) -> Iterator[str | None]:
         """The CA that this machine and the context have for the cluster that a backup was taken of."""
-        if not request.new.backup:
-            return
+        if original := self._backed_up_cluster(request.new.backup):
+            yield self.connection.initializations.document(original.cluster_id, ANCHOR)
+            yield self._context_ca(original)
+
+    def _backed_up_cluster(self, backup_id: str) -> Cluster | None:
+        """As `_original`, but one that is gone or in another region is described by what the backup says of it."""
+        if not backup_id:
+            return None
         try:
-            backup = self.use(Clusters).backup(request.new.backup)
+            backup = self.use(Clusters).backup(backup_id)
         except Conflict:  # it was deleted after the restore
-            return
-        if original_id := backup.source_cluster or backup.cluster_id:
-            yield self.connection.initializations.document(original_id, ANCHOR)
-            planned = planned_cluster(self.account.region, {})
-            yield self._context_ca(
-                self._original(request.new.backup) or replace(planned, cluster_id=original_id, tags=backup.tags)
-            )
+            return None
+        original_id = backup.source_cluster or backup.cluster_id
+        if not original_id:
+            return None
+        planned = planned_cluster(self.account.region, {})
+        return self._original(backup_id) or replace(planned, cluster_id=original_id, tags=backup.tags)
 
     def _context_ca(self, cluster: Cluster) -> str | None:
         path = self.connection.context_of(cluster).customer_ca

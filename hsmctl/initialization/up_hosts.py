@@ -12,7 +12,7 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.settings.hints import HOST, NAME, set_client
-from hsmctl.base.text_format import shell_word, some
+from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.cluster_section import new_section
@@ -71,6 +71,8 @@ class ChosenHosts:
     others: tuple[UpHost, ...]
     warnings: tuple[str, ...]
     """About the hosts that are left out."""
+    to_list: tuple[str, ...] = ()
+    """The hosts that its section has to list, because the context would give it those of another cluster too."""
 
 
 class UpHosts(Service):
@@ -119,13 +121,12 @@ class UpHosts(Service):
         others = tuple(host for host in hosts if host is not main and host.name not in reasons_by_name)
         warnings = [left_out_warning(name, why, cluster) for name, why in reasons_by_name.items()]
         foreign_names = [host.name for host in hosts if host.use and host.name in reasons_by_name]
+        to_list: tuple[str, ...] = ()
         if foreign_names and not self._listed_names(cluster):
-            own_names = ",".join(host.name for host in (main, *others))
-            warnings.append(
-                f"status will expect {some(foreign_names)} to reach this cluster too, until you run: "
-                + new_section(self.context, cluster).command({"clients": own_names})
-            )
-        return ChosenHosts(main=main, others=others, warnings=tuple(warnings))
+            own_names = [host.name for host in (main, *others)]
+            context_names = {client.name for client in self.context.clients}
+            to_list = tuple(name for name in own_names if name in context_names)
+        return ChosenHosts(main=main, others=others, warnings=tuple(warnings), to_list=to_list)
 
     def activating_name(self, cluster: Cluster) -> str | None:
         """The host that would activate the cluster: the main one, or the first if that is unknown; None without any."""

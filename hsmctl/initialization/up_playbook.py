@@ -20,6 +20,7 @@ from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
 from hsmctl.change.operation_run import Run
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
+from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.step_secret import StepSecret
@@ -80,7 +81,9 @@ class UpSteps(Service):
             UpAction.SET_UP_OTHER_CLIENT: repeatable(self._set_up_other_client, uses=_uses),
             UpAction.CHECK_RESTORED_CA: Runner(self._check_restored_ca),
             UpAction.ADD_USER: repeatable(self._add_user, uses=_uses, secrets=self._user_secrets),
-            UpAction.CHECK_SYNC: Runner(self._check_sync, uses=_uses, secrets=self._check_secrets),
+            UpAction.CHECK_SYNC: Runner(
+                self._check_with_settings, uses=_uses, secrets=self._check_secrets, upgrade=_with_settings
+            ),
         }
         runners = {**cluster_playbook.runners, **own_runners}
         return replace(cluster_playbook, runners=runners, resuming=self.use(UpResumption).check_again)
@@ -134,10 +137,11 @@ class UpSteps(Service):
         """The password of the crypto user, unless this operation sets it."""
         steps = {record.step.action: record.step for record in operation.left}
         cluster = operation.found.get("cluster_id") or tags_of(steps[ClusterAction.CREATE_CLUSTER])["Name"]
-        context = self.connection.context_of(cluster)
+        connection = self.connection.with_new_settings(operation.plan.settings)
+        context = connection.context_of(cluster)
         new_users = [record.step.inputs["name"] for record in operation.left if record.step.action == UpAction.ADD_USER]
         if not is_stored(context.password) and context.user.lower() not in new_users:
-            yield StepSecret(read=partial(self.connection.checking_login, cluster))
+            yield StepSecret(read=partial(connection.checking_login, cluster))
 
     def _admit(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
@@ -235,7 +239,12 @@ class UpSteps(Service):
         if refusals:
             breaker.reset(refusals)
 
-    def _check_sync(self, step: Step, results: StepResults) -> Wait[StepResults]:
+    def _check_with_settings(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """A restored cluster needs the passwords of its original, also if they are not saved for it."""
+        connection = self.connection.with_new_settings(NewSettings.of(step.inputs))
+        return connection.use(UpSteps).check_sync(step, results)
+
+    def check_sync(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """CloudWatch has no counts of new HSMs yet, so only the client host is asked.
 
         Raises:
@@ -341,6 +350,12 @@ def _one_hsm_warning(host: str, cluster: Cluster) -> str:
 def _with_host(step: Step, plan: Plan) -> Step:
     """Earlier versions did not store the host that must reach the HSM."""
     return replace(step, inputs={"host": Ending.of(plan.steps[-1].inputs).host, **step.inputs})
+
+
+def _with_settings(step: Step, plan: Plan) -> Step:
+    if plan.settings is None:
+        return step
+    return replace(step, inputs={**step.inputs, **plan.settings.stored()})
 
 
 def _with_switch(step: Step, plan: Plan) -> Step:

@@ -404,6 +404,9 @@ class ContextSession:
     async def _run(self, plan: Plan, events: Callable[[], Iterator[Event]], done: int = 0) -> RunningChange:
         from hsmctl.screens.state.running_change import RunningChange, with_error, with_event
 
+        from hsmctl.change.rules.event import StepDone
+        from hsmctl.change.saving import has_saved
+
         clock = self.connection.clock
         run = RunningChange(plan=plan, began=clock.now(), done=done)
         run = self._named(run)
@@ -413,6 +416,8 @@ class ContextSession:
             async for batch in stream(events):
                 for event in batch:
                     run = with_event(run, event, clock.now())
+                    if isinstance(event, StepDone) and has_saved(plan.steps[event.number - 1], event.found):
+                        self.connection.use_new_settings(plan.settings)  # the operation has a connection of its own
                 self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         except HsmctlError as error:
             run = with_error(run, error, clock.now())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Collection, Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
@@ -19,9 +20,11 @@ from textual.worker import WorkerError
 from hsmctl.app.plan_secrets import PlanSecrets, Question, Refusal
 from hsmctl.app.plans import client_choice, with_warnings
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import clipped
 from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
+from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 from hsmctl.cluster.rules.actions import ClusterAction
 
 if TYPE_CHECKING:
@@ -188,7 +191,7 @@ class _Review:
 
         connection = self._session.connection
         connection.passwords.forget_refused()
-        variants = [with_warnings(connection, make())]
+        variants = [with_warnings(connection, self._with_saving(make()))]
         if choice := client_choice(connection, variants[0]):
             variants = [choice.updating]
             if choice.updating != choice.leaving_alone:
@@ -204,6 +207,18 @@ class _Review:
         return PlanOffer(
             plans[0], without_clients, secrets.questions(), fixes, cluster, name, connection.context
         ), secrets
+
+    def _with_saving(self, plan: Plan) -> Plan:
+        """The lab writes its context anew at every start, so nothing is saved there."""
+        settings = self._session.connection.settings
+        if settings.context.kind is ContextKind.LAB:
+            return plan
+        other_contexts = self._screen.hsmctl_app.other_contexts
+        environ = other_contexts.command.environ if other_contexts else os.environ
+        try:
+            return with_save_step(plan, SavedContext.current(settings, environ))
+        except HsmctlError:
+            return with_save_advice(plan)
 
     def _cluster_name(self, plan: Plan) -> str:
         names = {cluster.cluster_id: cluster.name for cluster in self._session.fleet.clusters or ()}

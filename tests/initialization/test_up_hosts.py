@@ -243,6 +243,18 @@ def test_a_restore_needs_the_passwords_of_further_crypto_users_too(original: Reg
     assert len(original.plane.held) == 1
 
 
+def test_a_restored_cluster_is_checked_with_the_password_of_its_original(original: Region) -> None:
+    """The HSMs in memory are those of one cluster, so that one stands for the copy of a cluster that is gone."""
+    (cluster,) = original.plane.held.values()
+    original.plane.held[cluster.cluster_id] = replace(cluster, source_backup_id=BACKUP)
+    original.plane.backup_list = (replace(original.plane.backup_list[0], cluster_id="cluster-g2o3n4e5g6o"),)
+    sections = {"cluster-g2o3n4e5g6o": ClusterEntry(password=CONTEXT.password)}
+    context = replace(WITH_HOSTS, password=Source(SourceKind.SECRETS_MANAGER, ("hsm/other",)), cluster=sections)
+    ran = original.run(*UP[:3], "--from-backup", BACKUP, "--hsms", "4", "--confirm", "orders", context=context)
+    assert ran.code == 0, ran.err
+    assert "config set cluster.orders.password secretsmanager:hsm/app" in ran.err
+
+
 def test_a_restore_without_a_further_crypto_user_is_finished_but_not_called_complete(original: Region) -> None:
     (cluster,) = original.plane.held.values()
     original.plane.held[cluster.cluster_id] = replace(cluster, source_backup_id=BACKUP)
@@ -343,10 +355,10 @@ def test_passwords_are_kept_for_a_restored_cluster_whose_settings_lack_them(orig
 
 def test_a_plan_says_how_to_keep_the_hosts_of_another_cluster_out_of_its_status(region: Region) -> None:
     region.clients.hosts["app2"] = OTHER
-    advice = 'status will expect app2 to reach this cluster too, until you set clients = ["app1", "app3"] under'
-    assert advice in region.run(*UP, "--dry-run").out
+    advice = "config set cluster.orders.clients app1,app3"
+    assert advice in region.run(*UP, "--dry-run", context=WITH_HOSTS).out
     listed = replace(WITH_HOSTS, cluster={"orders": ClusterEntry(clients=("app1", "app2"))})
-    assert "status will expect" not in region.run(*UP, "--dry-run", context=listed).out
+    assert "config set" not in region.run(*UP, "--dry-run", context=listed).out
 
 
 def test_advice_in_plans_and_results_names_the_chosen_context(original: Region) -> None:

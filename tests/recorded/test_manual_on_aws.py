@@ -194,7 +194,6 @@ def test_restore_a_backup(lab: Rehearsal) -> None:
     # The keys are orders-kek and billing's pair, of which the context's own user sees the public half.
     assert re.search(r"No differences found in (all 3|2 of 3|2) keys", output(results, "sync check"))
     assert "billing" in output(results, "user list")
-    page.configure('[context.prod.cluster.restored]\nclients = ["app3", "app2"]')
     assert "connected to 2 of 2 ACTIVE HSMs" in output(page.follow(), "client add")
 
 
@@ -210,7 +209,7 @@ def test_unattended_use(lab: Rehearsal) -> None:
 
 def test_several_clusters_in_one_context_the_second_with_an_offline_ca(lab: Rehearsal) -> None:
     page = procedure(lab, "clusters", "Use several clusters in one context")
-    page.replacements['"app1", "app2"'] = '"app1"'  # app2 has moved to the restored cluster
+    page.replacements["app1,app2"] = "app1"  # app2 has moved to the restored cluster
     results = page.follow(until="prod status")
     assert "secret:hsm/*/admin" in output(results, "iam policy")
     assert all(words in output(results, "--dry-run") for words in ("hsm/staging/admin", "app4"))

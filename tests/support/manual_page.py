@@ -126,7 +126,10 @@ class ManualPage:
         if code is None:
             comment = re.search(r"# exit (\d+)", step.text)
             code = int(comment[1]) if comment else 0
-        return self.type(step.text, code)
+        ended = self.type(step.text, code)
+        if "config set clients." in step.text:
+            self.configure("")  # the new host needs the lab's paths
+        return ended
 
     def _step(self, text: str) -> Step:
         matching = [step for step in self.steps if text in step.text]

@@ -21,7 +21,7 @@ from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.text_format import counted, some
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
@@ -160,6 +160,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
 @_key_option
 @_cluster_option
 @changes
+@saves_settings
 def add(
     session: Session,
     *,

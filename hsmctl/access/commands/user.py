@@ -12,7 +12,7 @@ from hsmctl.access.passwords import SINK_HELP
 from hsmctl.access.user import UserAccounts, Users
 from hsmctl.base.command import Command
 from hsmctl.cli.admin_options import AdminOptions, through
-from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
@@ -94,6 +94,7 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
 @_sink
 @through()
 @changes
+@saves_settings
 def create_user(session: Session, name: str, role: str, sink: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Create a user on every HSM. Passwords that the context does not name are asked for at the terminal.
 
@@ -109,6 +110,7 @@ def create_user(session: Session, name: str, role: str, sink: str, reach: AdminO
 @click.argument("name")
 @through()
 @changes
+@saves_settings
 def delete_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Delete a user from every HSM. A user who owns keys cannot be deleted."""
     return run_change(session, options, lambda: _users(session).plan_delete(*reach.resolve(session), name))

@@ -13,7 +13,7 @@ from hsmctl.base.settings import Context, Flags
 from hsmctl.base.settings.editor import ConfigFile, editing
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.settings.loader import config_path, config_text, settings_for
-from hsmctl.cluster.cluster_section import own_section
+from hsmctl.cluster.cluster_section import section_if_needed
 from hsmctl.connection import Connection
 
 
@@ -84,11 +84,7 @@ class Draft:
 
     def section(self, cluster: Cluster) -> ClusterSection | None:
         """Where a cluster's own settings go; None if the context has just this cluster, and no section for it."""
-        account = self.connection.account
-        has_section = cluster.cluster_id in self.context.cluster or cluster.name in self.context.cluster
-        if len(account.clusters()) == 1 and not has_section:
-            return None
-        return own_section(self.context, cluster, account.described)
+        return section_if_needed(self.context, cluster, self.connection.account)
 
     def try_out(self, settings: Mapping[str, str], section: ClusterSection | None = None) -> None:
         """Use these settings on top of the saved ones, until the next call or `drop`."""

@@ -113,7 +113,7 @@ def _names(context: Context) -> Iterator[str]:
         yield from source.where
 
 
-def _unassigned_clients(context: Context) -> tuple[ClientEntry, ...]:
+def unassigned_clients(context: Context) -> tuple[ClientEntry, ...]:
     """The client hosts that no table lists; they are for the clusters that list none."""
     assigned = {name for entry in context.cluster.values() for name in entry.clients or ()}
     return tuple(client for client in context.clients if client.name not in assigned)
@@ -133,7 +133,7 @@ def _with_table(context: Context, entry: ClusterEntry) -> Context:
     passwords.update(entry.passwords)
     if not entry.password:
         password = entry.passwords.get(user.lower(), password)
-    clients = _unassigned_clients(context)
+    clients = unassigned_clients(context)
     if entry.clients is not None:
         by_name = {client.name: client for client in context.clients}
         clients = tuple(by_name[name] for name in dict.fromkeys(entry.clients))

@@ -30,6 +30,7 @@ from typing import Any
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.evidence import Grade
+from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.precondition import Precondition as Precondition
 
 CONFIRMATION_LIFE = timedelta(minutes=15)
@@ -98,6 +99,8 @@ class Plan:
     """A name that confirms it, instead of the end of the target's id; such a plan is always confirmed."""
     meanings: Mapping[str, str] = field(default_factory=dict)
     """What the names that its steps use meant when it was started, such as the address of `client web1`."""
+    settings: NewSettings | None = None
+    """What the context should say once the plan has run; see `change/saving.py`."""
 
     @property
     def target(self) -> str:
@@ -180,6 +183,7 @@ def plan_from_record(record: Mapping[str, Any]) -> Plan:
         preconditions=tuple(map(_precondition_of, record["preconditions"])),
         warnings=tuple(record.get("warnings", ())),
         meanings={name: str(meaning) for name, meaning in dict(record.get("meanings", {})).items()},
+        settings=NewSettings.from_record(record.get("settings")),
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 
@@ -16,8 +16,9 @@ from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import write_output
 from hsmctl.base.text_format import instant
+from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
-from hsmctl.cli.change import ChangeOptions, begin, changes, run_change
+from hsmctl.cli.change import ChangeOptions, begin, changes, run_change, saves_settings
 from hsmctl.cli.key_tokens import token_or_cluster
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, Rare
 from hsmctl.cli.session import Session
@@ -29,6 +30,7 @@ from hsmctl.cluster.rules.initialization import InitializationStatus, Initializa
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
 from hsmctl.initialization.initialization import Initializations
+from hsmctl.initialization.new_cluster_settings import NewClusterSettings
 from hsmctl.state.rules.initialization import Initialization, Statement
 from hsmctl.token.rules.key_name import KeyName
 
@@ -264,6 +266,7 @@ def identity_options(function: Callable[..., int]) -> Callable[..., int]:
 @authority_options
 @unreachable_option
 @changes
+@saves_settings
 def run(
     session: Session,
     cluster: str | None,
@@ -273,13 +276,14 @@ def run(
     options: ChangeOptions,
 ) -> int:
     """Run all steps of the initialization. Adds an HSM, verifies its hardware, signs its CSR and submits it to AWS."""
-    return run_change(
-        session,
-        options,
-        lambda: session.connection.use(Initializations).plan(
-            _selected(session, cluster), authority, identity, allow_unreachable
-        ),
-    )
+
+    def make() -> Plan:
+        connection = session.connection
+        selected = _selected(session, cluster)
+        plan = connection.use(Initializations).plan(selected, authority, identity, allow_unreachable)
+        return replace(plan, settings=connection.use(NewClusterSettings).missing(selected, authority=authority))
+
+    return run_change(session, options, make)
 
 
 @verb("csr", "hsmctl cluster init csr", "hsmctl cluster init csr --out request.pem")

@@ -18,7 +18,17 @@ from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
-from hsmctl.cli.change import ChangeOptions, begin, changes, confirm, override_options, run_change, run_with_progress
+from hsmctl.cli.change import (
+    ChangeOptions,
+    begin,
+    changes,
+    confirm,
+    override_options,
+    run_change,
+    run_with_progress,
+    saves_settings,
+    settle_settings,
+)
 from hsmctl.cli.parameters import OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -101,6 +111,7 @@ class UpResult:
 @unreachable_option
 @override_options("--allow-single-az")
 @changes
+@saves_settings
 def up(
     session: Session,
     name: str,
@@ -123,8 +134,8 @@ def up(
     context's crypto user, adds the other HSMs, sets up the client hosts and checks that the HSMs are in sync. NAME is
     the cluster's tag Name, or its id, and confirms the plan.
 
-    With --from-backup the cluster gets the users, keys and CA of the backup. A client host that serves another cluster
-    is left as it is.
+    With --from-backup the cluster gets the users, keys and CA of the backup, and the settings that the context has for
+    them. A client host that serves another cluster is left as it is.
 
     After an interruption, run the same command again. With only --trust-anchor it writes the CSR and stops with exit
     code 6; add --signed-cert when the offline CA has signed it.
@@ -159,14 +170,15 @@ def up(
         session.out.say(f"{earlier.plan.title}: {counted(len(earlier.left), 'step')} left")
         confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
         events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)
-        return _finish(session, earlier.plan, events, None)
+        return _finish(session, earlier.plan, events, None, save=options.save)
     plan = service.plan(request)
     if runs_here and not plan.steps:
         check_preconditions(operations.with_preconditions(plan))
-        return _show(session, name, plan.target, None, {}, plan.warnings)
+        warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save))
+        return _show(session, name, plan.target, None, {}, warnings)
     # The plan has listed the steps, so the progress names only their stages.
     headings = {numbers[0]: stage for stage, numbers in stages(plan.steps).items()}
-    return run_change(session, options, lambda: plan, partial(_finish, session, headings=headings))
+    return run_change(session, options, lambda: plan, partial(_finish, session, headings=headings, save=options.save))
 
 
 verbs = (up,)
@@ -187,11 +199,13 @@ def _to_resume(connection: Connection, request: UpRequest) -> Operation | None:
     return None
 
 
-def _finish(session: Session, plan: Plan, events: Iterator[Event], headings: Mapping[int, str] | None) -> int:
+def _finish(
+    session: Session, plan: Plan, events: Iterator[Event], headings: Mapping[int, str] | None, *, save: bool
+) -> int:
     operation = run_with_progress(session, events, headings)
-    return _show(
-        session, plan.confirmed_by, operation.found["cluster_id"], operation.operation_id, dict(operation.found)
-    )
+    results = dict(operation.found)
+    warnings = settle_settings(session, plan, save=save)
+    return _show(session, plan.confirmed_by, results["cluster_id"], operation.operation_id, results, warnings)
 
 
 def _show(

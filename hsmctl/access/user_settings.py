@@ -1,0 +1,40 @@
+"""What a context has to say about a crypto user that is created or deleted, so that checks cover all keys."""
+
+from __future__ import annotations
+
+from hsmctl.access.passwords import FROM_CONTEXT, Passwords
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.settings.hints import password_key
+from hsmctl.change.rules.new_settings import NewSettings
+from hsmctl.cluster.cluster_section import section_if_needed
+from hsmctl.connection import Service
+from hsmctl.host.rules.user import KMS_USER
+
+
+class UserSettings(Service):
+    """Finds the settings for the plans of `user create` and `user delete`."""
+
+    def after_creation(self, cluster: Cluster, name: str, place: str) -> NewSettings | None:
+        """The place of the user's password; a user whose password is typed is named, so that checks ask for it."""
+        source = self.connection.checking_source(cluster.cluster_id, name)
+        if place in (FROM_CONTEXT, ""):
+            is_named = name in self.connection.named_crypto_users(cluster.cluster_id)
+            if place or is_named or name == KMS_USER:
+                return None
+            return self._settings(cluster, f"{name} as a crypto user", {"crypto_users": name}, add=True)
+        if place == self.use(Passwords).place_of(source, name):
+            return None
+        key = password_key(self.connection.context_of(cluster).user, name)
+        return self._settings(cluster, f"the place of {name}'s password", {key: place})
+
+    def after_deletion(self, cluster: Cluster, name: str) -> NewSettings | None:
+        """`crypto_users` without the user, because a check is incomplete if it names one that the cluster lacks."""
+        named = self.connection.context_of(cluster).crypto_users
+        remaining = [user for user in named if user.lower() != name]
+        if len(remaining) == len(named):
+            return None
+        return self._settings(cluster, "the remaining crypto users", {"crypto_users": ",".join(remaining)})
+
+    def _settings(self, cluster: Cluster, about: str, values: dict[str, str], *, add: bool = False) -> NewSettings:
+        section = section_if_needed(self.context, cluster, self.account)
+        return NewSettings(about=about, values=values, section=section, add=add)
