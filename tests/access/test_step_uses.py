@@ -12,6 +12,7 @@ from hsmctl.access.client_setup import CertificatePaths, client_uses, install_ca
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
+from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.cluster.io.ca_signing import create_ca
@@ -34,7 +35,7 @@ def test_a_pin_in_a_uri_does_not_reach_a_plan() -> None:
 @pytest.mark.parametrize("noun", ["user", "quorum", "mtls", "client", "sync"])
 def test_every_step_on_a_client_host_names_it(noun: str, tmp_path: Path) -> None:
     for action, runner in playbook_of(world.World().hsmctl(folder=tmp_path), noun).runners.items():
-        if action in (AccessAction.ADMIT_HOST, AccessAction.REVOKE_HOST):  # these call only EC2
+        if action in (AccessAction.ADMIT_HOST, AccessAction.REVOKE_HOST, SAVE_SETTINGS):  # these use no host
             continue
         step = AdminAccess(cluster_id=world.CLUSTER, host="web").step(action, "", cluster=world.CLUSTER)
         assert runner.uses(step, {}).clients == ("web",), action

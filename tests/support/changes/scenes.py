@@ -325,6 +325,10 @@ def no_ca(world: World) -> None:
     world.clients.ca = ""
 
 
+def context_file(world: World) -> None:
+    (world.folder / "config.toml").write_text(f"[context.{world.context.name}]\n")
+
+
 def no_rules(world: World) -> None:
     world.recovery.rules.clear()
 
@@ -581,7 +585,7 @@ SCENES = (
     Scene("sync repair data --set wrap=true", (_report(differing=("wrap",)),)),
     Scene(HOLD),
     Scene(f"sync hold release {CLUSTER} --reason done", (HOLD,)),
-    Scene("user create bob --role crypto-user --sink secretsmanager:hsm/bob"),
+    Scene("user create bob --role crypto-user --sink secretsmanager:hsm/bob --save", (context_file,)),
     Scene("user create bob --role crypto-user --sink secretsmanager:hsm/admin", refusal="hsm/admin"),
     Scene("user create ann --role admin --sink secretsmanager:hsm/bob", refusal="ann"),
     Scene(f"user delete ann {END}"),
