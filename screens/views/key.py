@@ -437,9 +437,9 @@ class KeyScreen(ClusterOrTokenScreen):
         if offers := [offer for offer in self.menu.offers() if offer.command.name in allowed]:
             self.menu.open(f"Use {row.key.identity}", offers)
         elif {"wrap", "unwrap"} & {*row.uses}:
-            self.warn(f"{row.key.identity} only wraps other keys: select one and press U, or press a for Unwrap")
+            self.warn(f"{row.key.identity} only wraps other keys: select one and press U, or press . for Unwrap")
         else:
-            self.warn(f"{row.key.identity} allows no use; if it was disabled, press a for Enable")
+            self.warn(f"{row.key.identity} allows no use; if it was disabled, press . for Enable")
 
     async def action_fix(self) -> None:
         """Open the fix of the selected key. A key that differs is never changed from here."""

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -22,25 +23,24 @@ _OF_CHANGING_HSMS = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
 
 def with_parts(problems: Sequence[Problem], facts: Facts) -> tuple[Problem, ...]:
     """The ranked problems; each names the one that it is a part of, which is never less severe."""
-    causes = [problem for problem in problems if problem.cut_off_hsms or (problem.repair and problem.repair.title)]
-    causes += [problem for problem in problems if problem.cause is Cause.NO_METRIC]
-    cause_of: dict[int, Problem] = {}
-    for position, cause in enumerate(causes):
-        if id(cause) in cause_of:
+    by_identity = {problem.identity: problem for problem in problems}
+    unclaimed = dict(by_identity)
+    for identity in [problem.identity for problem in problems if _may_have_parts(problem)]:
+        cause = unclaimed.pop(identity, None)
+        if cause is None:
             continue
-        earlier_ids = {id(earlier) for earlier in causes[: position + 1]}
-        for problem in problems:
-            is_free = id(problem) not in earlier_ids and id(problem) not in cause_of
-            if is_free and problem.severity.rank >= cause.severity.rank and _follows(problem, cause, facts):
-                cause_of[id(problem)] = cause
-    joined = []
-    for problem in problems:
-        if id(problem) in cause_of:
-            joined.append(replace(problem, part_of=cause_of[id(problem)].identity))
-        else:
-            parts = tuple(part for part in problems if cause_of.get(id(part)) is problem)
-            joined.append(_with_own_parts(problem, parts))
-    return tuple(joined)
+        parts = tuple(problem for problem in unclaimed.values() if _follows(problem, cause, facts))
+        by_identity[identity] = _with_own_parts(cause, parts)
+        for part in parts:
+            del unclaimed[part.identity]
+            by_identity[part.identity] = replace(part, part_of=identity)
+    return tuple(by_identity.values())
+
+
+def _may_have_parts(problem: Problem) -> bool:
+    is_failed_hsm = problem.topic is StatusTopic.HSM and problem.cause is Cause.STATE and problem.mark is Mark.BAD
+    is_replaced = bool(problem.repair and problem.repair.title)
+    return is_failed_hsm or is_replaced or bool(problem.cut_off_hsms) or problem.cause is Cause.NO_METRIC
 
 
 def _with_own_parts(problem: Problem, parts: tuple[Problem, ...]) -> Problem:
@@ -53,12 +53,10 @@ def _with_own_parts(problem: Problem, parts: tuple[Problem, ...]) -> Problem:
 
 
 def _follows(problem: Problem, cause: Problem, facts: Facts) -> bool:
-    if problem.severity is StatusSeverity.OK:
+    if problem.severity is StatusSeverity.OK or problem.severity.rank < cause.severity.rank:
         return False
     if cause.cut_off_hsms:
-        has_same_block = (
-            bool(problem.cut_off_hsms) and cause.blocked_by != () and problem.blocked_by == cause.blocked_by
-        )
+        has_same_block = bool(problem.cut_off_hsms and cause.blocked_by) and problem.blocked_by == cause.blocked_by
         return has_same_block or _is_check_cut_off(problem, cause, facts)
     if cause.cause is Cause.NO_METRIC:
         return problem.cause is Cause.NO_METRIC and problem.says == cause.says
@@ -72,7 +70,7 @@ def _follows(problem: Problem, cause: Problem, facts: Facts) -> bool:
 
 
 def _is_check_cut_off(problem: Problem, blocked: Problem, facts: Facts) -> bool:
-    """Whether a check could not connect through a host, and no host is known to have an open path."""
+    """Whether a check could not connect through this host, or through an unnamed one while this reaches no HSM."""
     if problem.cause is not Cause.NOT_CONNECTED:
         return False
     if problem.client in facts.clients:
