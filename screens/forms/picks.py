@@ -56,6 +56,8 @@ def with_picks(situation: Situation) -> Form:
             fields.append(replace(field, kind=FieldKind.FILE))
         elif field.kind is FieldKind.TEXT and field.name not in situation.filled:
             picks = _picks(situation, argument_kind(form, field))
+            if picks and field.required and argument_kind(form, field) is ArgumentKind.REGION:
+                field = replace(field, suggested=picks[0].value)
             fields.append(replace(field, picks=picks, takes_new=(*form.path, field.name) in _NEW_NAMES))
         else:
             fields.append(field)
