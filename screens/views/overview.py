@@ -196,7 +196,7 @@ class OverviewScreen(ClusterBaseScreen):
         now = self.session.connection.clock.now
         self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
         self._problems_panel.show(self.cluster_problems())
-        self.set_class(not self._problems_panel.display, "-calm")
+        self._sessions.set_class(not self._problems_panel.display, "-calm")
         if needs_initialization(self) and self.table.is_selection_gone:  # all that can be done is to finish it
             self._select_problem()
         if self.table.current and self.focused is None:
