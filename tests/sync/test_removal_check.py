@@ -326,7 +326,7 @@ def test_counts_show_nothing_until_every_owner_is_listed_and_the_refusal_says_wh
     line = f"hsm remove {SICK} {UNEQUAL}"
     refused = planned(world, stored, line)
     assert refused.code == ExitCode.CONFLICT
-    for way_forward in ("add bob to crypto_users", "Linux namespaces", "AWS Support", "--allow-last-copy"):
+    for way_forward in ("config set passwords.bob", "Linux namespaces", "AWS Support", "--allow-last-copy"):
         assert way_forward in refused.out
     assert planned(world, replace(stored, crypto_users=("bob",), passwords={"bob": stored.password}), line).code == 0
 

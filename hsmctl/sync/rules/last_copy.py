@@ -17,6 +17,7 @@ from urllib.parse import quote
 
 from hsmctl.base.command import SAME_CLUSTER, Command, joined, waive
 from hsmctl.base.evidence import Grade
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
 from hsmctl.base.text_format import counted, instant, printable, some
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -317,7 +318,8 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
         yield "try again in 5 minutes, if the listed keys have only just gone missing"
     if not all(copy.is_user for copy in risks.copies):
         if risks.owners_to_list:
-            yield f"add {some(risks.owners_to_list)} to crypto_users and store their passwords"
+            places = {f"passwords.{user}": PASSWORD_SOURCE for user in sorted(risks.owners_to_list)[:_MOST_NAMED]}
+            yield f"let hsmctl list the keys of {some(risks.owners_to_list)} (" + config_set(places) + ")"
         if risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
         yield "ask AWS Support (" + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"}) + ")"
