@@ -116,7 +116,7 @@ async def test_the_covered_list_of_clusters_is_not_drawn_and_is_up_to_date_when_
         await stage.sees("Clusters", "Problems (1)", HSMS[1])
 
 
-@pytest.mark.parametrize(("width", "bar"), [(44, "━━━╺━━━"), (40, "━━╸━━━━"), (16, "  11%")])
+@pytest.mark.parametrize(("width", "bar"), [(44, "━━━────"), (30, "━━─────"), (16, "  11%")])
 def test_the_capacity_bar_fills_the_room_between_name_and_figure(width, bar):
     line = "".join(text for text, _ in capacity_lines(three_hsms(), None, width, roomy=False)[2])
     assert line.startswith(f" HSMs     {bar}")
