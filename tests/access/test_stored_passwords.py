@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -32,6 +33,8 @@ from hsmctl.base.secret_names import name_problem
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.check import problems
 from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.base.settings.keys import parse_key
+from hsmctl.base.settings.typed import typed_value
 from hsmctl.cluster.password_policy import password_statements
 from hsmctl.token.io.pin_breaker import FileBreaker
 from hsmctl.token.login import Login
@@ -136,8 +139,9 @@ def test_the_advice_for_a_mounted_secret_works(tmp_path: Path) -> None:
     path.chmod(0o440)
     with pytest.raises(Denied) as refused:
         read_secret(Source(SourceKind.FILE, (str(path),)), pytest.fail)
-    words = json.loads(refused.value.hint.partition("command = ")[2].partition(" }")[0])
-    assert read_secret(parse_source({"command": words}, "", tmp_path), pytest.fail).reveal() == "s3cret-pw"
+    typed = shlex.split(refused.value.hint.partition(", or write")[0])[-1]
+    source = parse_source(typed_value(parse_key("password"), typed), "", tmp_path)
+    assert read_secret(source, pytest.fail).reveal() == "s3cret-pw"
 
 
 @pytest.mark.parametrize(

@@ -46,7 +46,7 @@ def test_no_clusters_names_the_region_and_the_account(line):
 def test_a_table_of_no_cluster_is_mentioned(line):
     context = replace(aws_context(), cluster={"Typo": ClusterEntry(), CLUSTER: ClusterEntry()})
     ran = hsmctl(World(), *line.split(), context=context)
-    assert ".cluster.Typo] matches no cluster" in ran.err
+    assert "the section cluster.Typo matches no cluster" in ran.err
     assert ran.err.count("matches no cluster") == 1
 
 

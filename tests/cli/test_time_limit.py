@@ -16,7 +16,7 @@ from hsmctl.app.root import root
 from hsmctl.base.alarm import alarm, alarm_paused, stopped_after, time_limit_error
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.cli.time_limit import ended_after
-from hsmctl.sync.commands import evidence_report
+from hsmctl.sync import checks
 
 
 @pytest.mark.parametrize("words", [("user", "list"), ("quorum", "status"), ("quorum", "token"), ("mtls", "status")])
@@ -30,7 +30,7 @@ def test_a_client_host_that_hangs_ends_by_the_time_limit(words: tuple[str, ...])
 
 
 def test_a_sync_check_has_a_limit_too_and_keeps_what_aws_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(evidence_report, "EVIDENCE_SECONDS", 0.5)
+    monkeypatch.setattr(checks, "EVIDENCE_SECONDS", 0.5)
     world = World()
     world.consoles = HangingConsoles(world.consoles.cluster, threading.Event())
     world.estate.keys = {HSMS[1]: [4.0, 4.0]}
@@ -66,7 +66,7 @@ def without_limit(command: click.Command) -> set[str]:
 
 
 def test_every_command_that_ends_by_itself_has_a_time_limit() -> None:
-    assert without_limit(root) == {"ui", "help"}
+    assert without_limit(root) == {"ui", "help", "setup"}  # they wait for a person
 
 
 def test_a_change_at_its_time_limit_says_how_to_resume_it(tmp_path) -> None:

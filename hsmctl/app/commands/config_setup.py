@@ -17,7 +17,7 @@ from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.typed import typed_value
 from hsmctl.cli.output import Output
 from hsmctl.cli.parameters import Rare
-from hsmctl.cli.session import Session, split_names
+from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.connection import Connection
@@ -60,7 +60,13 @@ class TerminalDialog:
     repeats=True,
     chooses_context=True,
 )
-@click.option("--clusters", default="", metavar="C1,C2", help="Set up only these clusters. Default: ask, or all.")
+@click.option(
+    "--cluster",
+    "clusters",
+    multiple=True,
+    metavar="ID",
+    help="Set up only this cluster, by id or name; repeatable. Default: ask, or all.",
+)
 @click.option(
     "--host",
     "hosts",
@@ -95,7 +101,7 @@ class TerminalDialog:
 def setup(
     session: Session,
     *,
-    clusters: str,
+    clusters: tuple[str, ...],
     hosts: tuple[str, ...],
     sources: tuple[str, ...],
     test_passwords: bool | None,
@@ -115,7 +121,7 @@ def setup(
     The exit code is that of `sync check`, or 6 if an option's answer did not work.
     """
     answers = Answers(
-        clusters=tuple(split_names(clusters)),
+        clusters=clusters,
         hosts=hosts,
         ssh_config=ssh_config,
         cli=cli,
