@@ -210,6 +210,7 @@ def test_unattended_use(lab: Rehearsal) -> None:
 def test_several_clusters_in_one_context_the_second_with_an_offline_ca(lab: Rehearsal) -> None:
     page = procedure(lab, "clusters", "Use several clusters in one context")
     page.replacements["app1,app2"] = "app1"  # app2 has moved to the restored cluster
+    page.type("hsmctl -c prod config set cluster.restored.customer_ca customerCA.crt")  # step 1 for that cluster
     results = page.follow(until="prod status")
     assert "secret:hsm/*/admin" in output(results, "iam policy")
     assert all(words in output(results, "--dry-run") for words in ("hsm/staging/admin", "app4"))
