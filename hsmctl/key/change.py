@@ -252,6 +252,7 @@ class KeyChange(Service):
             _lost_uses_warning(settings),
             _irreversible_warning(wanted),
             _old_id_warning(wanted, chosen, keys),
+            _shared_label_warning(wanted, chosen, keys),
             _unchanged_halves(unchanged_halves, "not changed"),
         )
         label_checks: tuple[Precondition, ...] = ()
@@ -358,10 +359,8 @@ class KeyChange(Service):
             raise UsageError(what, "only hsm2m.medium clusters can change an id", fix)
         if chosen[0].identity.object_class is ObjectClass.CERTIFICATE:  # it is meant to have its key's id
             return
-        own_halves = {*chosen, *other_halves(chosen, keys)}
-        for key in keys:
-            is_other_key = key not in own_halves and key.identity.object_class is not ObjectClass.CERTIFICATE
-            if is_other_key and key.identity.key_id == key_id:
+        for key in _other_keys(chosen, keys):
+            if key.identity.key_id == key_id:
                 raise Conflict(what, f"{key.identity.object_class} {key.identity} has this id", "choose another")
 
     def _check_changeable(self, scope: ChangeScope) -> None:
@@ -512,6 +511,12 @@ def change_uses(step: Step, results: StepResults) -> Uses:
     return uses
 
 
+def _other_keys(chosen: Sequence[Key], keys: Sequence[Key]) -> list[Key]:
+    """The objects that are neither certificates, nor chosen, nor halves of a chosen pair."""
+    own_halves = {*chosen, *other_halves(chosen, keys)}
+    return [key for key in keys if key not in own_halves and key.identity.object_class is not ObjectClass.CERTIFICATE]
+
+
 def _unchanged_halves(halves: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
     """A warning about the halves of pairs that a plan leaves as they are."""
     if not halves:
@@ -549,6 +554,19 @@ def _old_id_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], k
     if any(key.identity[:2] == (ObjectClass.CERTIFICATE, old_id) for key in keys if key not in chosen):
         warning += "; its certificate keeps that id, so import it again"
     return warning
+
+
+def _shared_label_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], keys: Sequence[Key]) -> str:
+    """A warning about another key that has the new label; a certificate is meant to have its key's label."""
+    if "label" not in wanted or chosen[0].identity.object_class is ObjectClass.CERTIFICATE:
+        return ""
+    for key in _other_keys(chosen, keys):
+        if key.identity.label == wanted["label"]:
+            return (
+                f"another {key.identity.object_class} already has the label {key.identity}; "
+                "applications that find a key by this label may get the wrong one"
+            )
+    return ""
 
 
 def _lost_uses_warning(settings: Mapping[Key, Mapping[str, bool | bytes]]) -> str:
