@@ -230,3 +230,14 @@ def test_an_old_backup_is_critical_for_nagios(tmp_path: Path) -> None:
     assert old.code == 2
     assert f"CRITICAL - {CLUSTER} old" in old.out
     assert hsmctl(World(), "backup", "check", "--max-age", "3h", folder=tmp_path).code == ExitCode.NO
+
+
+@pytest.mark.parametrize("line", ["backup check", "status", "recovery report"])
+def test_an_old_backup_advises_to_add_an_hsm(tmp_path: Path, line: str) -> None:
+    outside = World()
+    assert "hsm add" not in hsmctl(outside, *line.split(), folder=tmp_path).out
+    outside.clock.sleep(timedelta(days=3).total_seconds())
+    ran = hsmctl(outside, *line.split(), folder=tmp_path)
+    said = " ".join((ran.out + ran.err).split())
+    assert "hsmctl hsm add" in said
+    assert "add an HSM, which is billed until you remove it" in said
