@@ -18,7 +18,7 @@ from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import AdminPlans, Admins
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Reader, Runner
 from hsmctl.change.rules.inputs import Inputs
@@ -189,6 +189,7 @@ class MutualTls(AdminPlans):
 
         Raises:
             Conflict: there is no such anchor, or it is the only one and mTLS is enforced.
+            Unreachable: it is the only one, and reading whether mTLS is enforced has failed.
         """
         references = [anchor.reference for anchor in self._anchors(cluster, access.host)]
         if reference not in references:
@@ -203,13 +204,17 @@ class MutualTls(AdminPlans):
         return self._plan(cluster, access, says, (step,), _EFFECTS, warnings)
 
     def _check_last_anchor(self, cluster: Cluster) -> tuple[str, ...]:
-        """Refuse to take the only trust anchor while mTLS is enforced; returns a warning if that is not known."""
-        enforcement = self.use(EvidenceChecks).policies(cluster, may_prompt=False).enforcement
-        if enforcement == MtlsEnforcement.NONE:
+        """Refuse to take the only trust anchor while mTLS may be enforced; returns a warning if no login can tell."""
+        evidence = self.use(EvidenceChecks).policies(cluster, may_prompt=False)
+        if evidence.enforcement == MtlsEnforcement.NONE:
             return ()
         effect = "without a trust anchor nobody could connect, not even an admin"
         release = Command("mtls release", cluster=cluster.cluster_id)
-        if not enforcement:
+        if not evidence.enforcement and self.connection.stored_login(cluster):
+            level = list(evidence.failures)[-1]
+            what = "cannot check that the only trust anchor is not needed"
+            raise Unreachable(what, evidence.failures[level], evidence.hints[level])
+        if not evidence.enforcement:
             return (f"whether mTLS is enforced could not be read; if it is, {effect}. Run this first: " + release,)
         raise Conflict(
             "cannot deregister the only trust anchor",
@@ -360,7 +365,8 @@ class MutualTls(AdminPlans):
 
         def act(session: CliSession, approval: Approval | None) -> None:
             session.set_enforcement(level, approval)
-            reported_levels.append(session.enforcement())
+            with after_change("the enforcement was set"):
+                reported_levels.append(session.enforcement())
 
         yield from self.use(Admins).act(step, QuorumTopic.CLUSTER, act)
         return {"mtls_enforcement": reported_levels[0]}

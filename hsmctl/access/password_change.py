@@ -96,6 +96,7 @@ class PasswordChanges(Service):
 
         Raises:
             Conflict: hsmctl has replaced it with another one.
+            Denied: the place of that other one may not be read.
         """
         passwords = self.use(Passwords)
         source = self.connection.context_of(cluster).password_source(name)
@@ -109,9 +110,11 @@ class PasswordChanges(Service):
         was_left = change and (
             stored.moved_to or change.is_pending or (stored.place and change.left_in == stored.place)
         )
-        newer_password = None
-        with suppress(Denied):  # the plan then warns that the password may be an old one
+        try:
             newer_password = self._readable(stored.moved_to, name, cluster)
+        except Denied as error:
+            what = f"cannot check that the context has the current password of {name}"
+            raise Denied(what, str(error), error.hint) from error
         if newer_password == password and not was_refused:
             return plan
         if was_left and newer_password != password and (newer_password is not None or was_refused):

@@ -13,7 +13,7 @@ from typing import cast
 from hsmctl.access.io.password_storage import PasswordStorage, password_storage
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.secrets import AwsPassword
-from hsmctl.base.errors import Conflict, UsageError, explained
+from hsmctl.base.errors import Conflict, UsageError, after_change, explained
 from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.private_files import private_folder
@@ -160,11 +160,13 @@ class Passwords(Service):
 
         Raises:
             Conflict: the storage holds another one.
+            Partial: it was saved, but may not be read.
         """
         yield f"writing {storage.says}"
         self._make_cluster_folder(storage.word)
         storage.put(password)
-        stored_password = yield from self.visible(storage, storage.read)
+        with after_change(f"{storage.says} was written"):
+            stored_password = yield from self.visible(storage, storage.read)
         if stored_password != password:
             raise Conflict(
                 storage.says,

@@ -162,3 +162,16 @@ def explained(path: Path, cannot: str) -> Iterator[None]:
         raise Denied(f"{path} cannot be {cannot}", str(error.strerror), Command("doctor", cluster=None)) from error
     except OSError as error:
         raise Unreachable(f"{path} cannot be {cannot}", reason(error), Command("doctor", cluster=None)) from error
+
+
+@contextmanager
+def after_change(done: str) -> Iterator[None]:
+    """For what follows a change within one step: a refusal there would be recorded as if nothing had changed.
+
+    Raises:
+        Partial: it was refused; the error begins with `done`, which says what has changed.
+    """
+    try:
+        yield
+    except (Denied, DeviceError) as error:
+        raise Partial(f"{done}, but the step could not be finished", str(error), error.hint) from error

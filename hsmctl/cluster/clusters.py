@@ -113,7 +113,7 @@ class Clusters(Service):
             *subnet_checks(wanted.subnets, subnets, wanted.network_type),
             zones_check(subnets).waived_by(waivers.get(SafetyCheck.ZONES, "")),
             quota_check(
-                sum(cluster.state is not ClusterState.DELETED for cluster in self.plane.clusters()),
+                sum(cluster.state is not ClusterState.DELETED for cluster in self.account.described()),
                 self.use(AwsClusterPlacement).quota(),
             ),
         )

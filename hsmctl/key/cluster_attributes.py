@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, HsmctlError, Partial
+from hsmctl.base.errors import Conflict, HsmctlError, Partial, after_change
 from hsmctl.base.evidence import Grade
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import printable, shell_word
@@ -78,7 +78,8 @@ class ClusterAttributes(Service):
             if not bundle:
                 for name, value in wanted.items():
                     session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
-            reports = reported_keys(session, identity_after(identity, wanted))
+            with after_change(f"{identity} was changed"):
+                reports = reported_keys(session, identity_after(identity, wanted))
             report = next((report for report in reports if report.reference == reference), None)
             if report is None or report.differing:
                 differing = ", ".join(report.differing) if report else identity

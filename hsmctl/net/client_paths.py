@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Denied, HsmctlError
+from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Service
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
@@ -62,8 +62,8 @@ class ClientPaths(Service):
         families = tuple(dict.fromkeys(family for client in clients for family in _families(client)))
         try:
             collection = self.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
-        except HsmctlError as error:
-            return (), Way(Reach.UNKNOWN, str(error), has_failed=not isinstance(error, Denied))
+        except HsmctlError as error:  # such as refused credentials; a missing permission is a hole instead
+            return (), Way(Reach.UNKNOWN, str(error), has_failed=True)
         pairs = explain(replace(load(collection.document), families=families, asked=None)).pairs
         unanswered = sorted((hole for hole in collection.holes if hole.region), key=lambda hole: hole.denied)
         if not unanswered:

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from datetime import timedelta
 from functools import partial
+from itertools import islice
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import Blank, Command
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict, Unreachable, after_change
 from hsmctl.base.polling import Wait, until
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -50,10 +51,13 @@ class DrillRemoval(Service):
 
     def _repeat(self, attempt: Attempt, step: Step, found: StepResults) -> Wait[StepResults]:
         look = partial(_tried, attempt, DrillInputs.of(step.inputs), found["cluster_id"])
+        waiting = until(
+            look, lambda left: not left, str, clock=self.clock, every=self.connection.poll_interval, limit=_LIMIT
+        )
         try:
-            yield from until(
-                look, lambda left: not left, str, clock=self.clock, every=self.connection.poll_interval, limit=_LIMIT
-            )
+            yield from islice(waiting, 1)
+            with after_change("the deletion has begun"):
+                yield from waiting
         except Unreachable as error:
             raise Unreachable(
                 f"cannot {step.says}", error.what, "resume the operation; the HSMs are still billed"

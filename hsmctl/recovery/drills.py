@@ -142,7 +142,7 @@ class Drills(Service):
 
     def _leftover(self, cluster_id: str | None) -> DrillLeftover:
         plane = self.plane
-        every = leftovers(plane.clusters(), plane.backups(), self.connection.operations.all())
+        every = leftovers(self.account.described(), plane.backups(), self.connection.operations.all())
         chosen = [each for each in every if cluster_id in (None, each.cluster_id)]
         if not every:
             raise Conflict(

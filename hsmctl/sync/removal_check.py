@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
@@ -44,6 +45,8 @@ from hsmctl.sync.rules.last_copy import (
     with_earlier_waiver,
     without_outdated_holders,
 )
+
+_logger = logging.getLogger(__name__)
 
 _SECONDS = 120.0
 """The time limit of one listing, and of the reading of each HSM; safety checks are valid for five minutes."""
@@ -171,6 +174,8 @@ class _Search:
             report = judge(ClusterEvidence(cluster_id=cluster.cluster_id, active=(), failures=failures))
         if self._lists_keys:
             self._failure = why_incomplete(report)
+        elif report.evidence.failures:
+            _logger.warning("could not check fully for a last copy: %s", "; ".join(report.evidence.failures.values()))
         return report
 
     def _uneven(self, report: CoverageReport, just_made: Collection[str]) -> list[OpenProblem]:

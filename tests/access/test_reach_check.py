@@ -8,10 +8,11 @@ import pytest
 from support.cluster.plan_world import run
 from support.command_run import hsmctl
 from support.state.remembered import keep
-from support.world import CLUSTER, HSMS, NOW
+from support.world import CLUSTER, HSMS, NOW, SilentNetwork
 from support.world_faults import FAULTS, healthy
 
-from hsmctl.base.errors import Conflict, ExitCode
+from hsmctl.access.reach_check import ReachCheck
+from hsmctl.base.errors import Conflict, Denied, ExitCode
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind
 from hsmctl.net.rules.finding import NetVerdict
@@ -69,6 +70,26 @@ def test_a_failed_read_refuses_and_a_missing_permission_is_named(world, denied, 
     ran = planned(world, f"hsm remove {REACHED} {SMALL}")
     assert says in ran.out
     assert ran.code == (ExitCode.OK if denied else ExitCode.CONFLICT)
+
+
+def test_a_permission_that_is_lost_after_the_plan_is_named(world, tmp_path, caplog):
+    connection = world.hsmctl(world.context, folder=tmp_path)
+    plan = connection.use(Hsms).plan_remove(world.plane.held[CLUSTER], [BLOCKED], {})
+    plan = connection.use(ReachCheck).add_reach_check(plan, {})
+    world.network.read = SilentNetwork().read
+    run(connection, plan.waiving({"--allow-outage": "test", "--allow-single-az": "test"}))
+    assert "could not check again that no client is known to need" in caplog.text
+
+
+def test_refused_credentials_are_no_missing_permission(world, tmp_path):
+    def refuse():
+        raise Denied("AWS credentials", "they have expired")
+
+    connection = world.hsmctl(world.context, folder=tmp_path)
+    plan = connection.use(Hsms).plan_remove(world.plane.held[CLUSTER], [BLOCKED], {})
+    connection.account.caller = refuse
+    (check,) = connection.use(ReachCheck).add_reach_check(plan, {}).steps[0].preconditions[-1:]
+    assert (check.holds, check.why) == (False, "AWS credentials: they have expired")
 
 
 def test_a_failed_connection_test_counts_for_a_client_without_a_source(world):

@@ -25,7 +25,7 @@ from support.changes.scenes import READING_SCENES, SCENES, RealTokens, Scene, ru
 from support.command_run import hsmctl
 from support.kms.kms_world import KmsWorld
 from support.state.team_world import TeamWorld
-from support.world import CLUSTER, NOW, MemoryJournal, World, lab_context
+from support.world import CLUSTER, HSMS, NOW, MemoryJournal, World, lab_context
 
 from hsmctl.app.plans import _PLAYBOOKS, playbook_of
 from hsmctl.app.root import root
@@ -35,10 +35,16 @@ from hsmctl.change.rules.operation import operations
 NOT_NEEDED = {
     r"^backup .*plane.clusters\(\) #1: it went on": "it is started early for every verb, and these do not wait for it",
     r"^cluster scale .*silently.*\.last_counts": "it only chooses the HSM; the check of the counts reads them again",
-    r"^(client add|hsm|cluster scale) .*AwsNetwork.read.*silently": "no network can be read here, and the plan says so",
+    r"^(client add|hsm|cluster scale|mtls enforce) [^[|]*\| AwsNetwork.read.*silently": (
+        "no network can be read in the ordinary world, and the plan says so"
+    ),
+    r"^hsm remove .*\| AwsNetwork.read\(Vpcs id\).*silently.*; checked for app1": "the path is shown open without it",
     r"^key rotate .*silently.*(key_coverage\.|console_chooser\.open)": "the next step checks the coverage",
     r"^(hsm|cluster scale) .*\.(quorum|anchors)\(.*silently": "the check for a last copy is about keys and users",
+    r"^mtls deregister .*\.(quorum|anchors)\(.*silently.*\.policies": "of the policies only the enforcement is used",
     r"^user delete .*silently.*(key_listing|read_secret)": "the user's own listing, or AWS's count, shows its keys",
+    r"^user delete .*\(HsmKeysTokenOccupied\).*silently": "the user's own listing shows its keys without the count",
+    r"^user .*\| ssm\.get_parameter_history\(.*silently": "if IAM denies it, DescribeParameters gives the same answer",
 }
 """The reads that a change may go on without, as patterns of the scene and the judge's complaint, and why."""
 TOLERATED = r"^hsm add: unhealthy .*HsmUnhealthy"
@@ -142,6 +148,24 @@ def test_a_refused_change_stays_refused_while_a_kind_of_read_fails(all_trials):
 def test_each_function_that_reads_fails_once(all_trials):
     scenes = [scene for scene in SCENES if not scene.refusal]
     found = first_faults(map(all_trials, scenes), Failure.LOST, reading_function)
+    assert not found, "\n\n".join(found)
+
+
+@pytest.mark.parametrize(
+    ("scene_name", "caller"),
+    [
+        (f"hsm remove {HSMS[0]} [networked]", "console_chooser.open"),
+        ("key rotate data --rename-old old", "cluster_attributes.set"),
+        ("mtls enforce --allow-sources test", "mtls.act"),
+        ("recovery clean [restoring]", "drill_removal._checked"),
+        ("user unlock ann: old password", "password_change.add_stored_password_check"),
+    ],
+)
+def test_a_denied_read_neither_hides_a_change_nor_lets_a_refused_one_pass(all_trials, scene_name, caller):
+    (trials,) = (all_trials(scene) for scene in SCENES if str(scene) == scene_name)
+    reads = [read for read in trials.reads if caller in trials.usual.callers[read]]
+    assert reads
+    found = faults(trials, reads, Failure.REFUSED)
     assert not found, "\n\n".join(found)
 
 

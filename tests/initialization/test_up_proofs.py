@@ -12,6 +12,8 @@ from types import SimpleNamespace
 import pytest
 from hsmctl.screens.views.command_form import typed_values
 from support import world
+from support.aws.memory_secrets import refusal
+from support.changes.ordinary_world import SecurityGroup
 from support.host.memory_clients import MemoryConsole, MemoryConsoles
 from support.initialization import certificates
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion, Killed
@@ -23,6 +25,7 @@ from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.initialization import certificate_warnings
 from hsmctl.host.io.cli_version import read_version
@@ -223,6 +226,35 @@ def test_cluster_init_says_first_that_no_host_is_free_and_its_advice_takes_none(
     activation = region.run("cluster", "activate", name, *sinks, "--dry-run")
     assert "config set clients.NAME.host HOST" in activation.out
     assert "client fix app1" not in activation.out
+
+
+def test_cluster_activate_advises_client_add_only_for_a_host_that_is_not_admitted(region: Region) -> None:
+    name = region.by_hand()
+    assert region.run("cluster", "init", name, "--confirm", name[-6:]).code == 0
+    region.plane.hsms.down["app1"] = Unreachable("app1", "no HSM answers")
+    group = region.outside[AwsClusterGroups] = SecurityGroup()
+    context = replace(world.aws_context(), clients=WITH_SOURCE.clients, passwords=CONTEXT.passwords)
+    activate = ("cluster", "activate", name, "--dry-run")
+    assert "next: hsmctl client add app1" in region.run(*activate, context=context).out
+    group.admit(None, ["10.0.1.5/32"])
+    assert "next: hsmctl client fix app1" in region.run(*activate, context=context).out
+
+
+def test_an_activation_is_resumed_after_a_saved_password_could_not_be_read_back(region: Region) -> None:
+    name = region.by_hand()
+    assert region.run("cluster", "init", name, "--confirm", name[-6:]).code == 0
+    get_secret_value = region.stored.get_secret_value
+
+    def denied_once_written(**request):
+        if "hsm/admin" in region.stored.secrets:
+            raise refusal("AccessDeniedException")
+        return get_secret_value(**request)
+
+    region.stored.get_secret_value = denied_once_written
+    assert "secret hsm/admin was written, but" in region.run("cluster", "activate", "--confirm", name[-6:]).err
+    region.stored.get_secret_value = get_secret_value
+    assert region.run("operation", "resume", region.operation_ids()[-1], "--confirm", name[-6:]).code == 0
+    assert region.states() == [ClusterState.ACTIVE]
 
 
 def test_cluster_init_has_the_same_proofs_and_ends_with_the_risk(region: Region) -> None:

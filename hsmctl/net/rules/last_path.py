@@ -76,7 +76,8 @@ def no_client_cut_off(
         return replace(base, holds=True, why=f"checked for {some([path.client for path in paths])}")
     if not cut_off:
         first_way = next(iter(unchecked.values()))
-        return replace(base, holds=True, why=f"not checked for {some(list(unchecked))} ({first_way.why})")
+        why = f"not checked for {some(list(unchecked))} ({first_way.why})"
+        return replace(base, holds=True, unknown=True, why=why)
     client, way = min(cut_off.items(), key=lambda client_and_way: client_and_way[1].reach)
     names = some([name for name, other_way in cut_off.items() if other_way.reach is way.reach])
     explain = Command("net explain", cluster=cluster_id, options={"--client": client})

@@ -65,7 +65,12 @@ class Trials:
             if not self._admits_more(ran) and (skipped := self._skipped(read, requests)):
                 return f"it went on silently without {', '.join(skipped)}"
             return ""
-        open_operations = [each for each in _operations(world) if each.state is OperationState.OPEN]
+        operations = _operations(world)
+        # A new password is saved in preparation, and the next attempt uses it.
+        has_changed = any(part != self._before[name] for name, part in state.items() if name != "passwords")
+        if has_changed and any(each.state is OperationState.REFUSED for each in operations):
+            return "it changed something, and the journal says that it did not"
+        open_operations = [each for each in operations if each.state is OperationState.OPEN]
         if open_operations and not self.scene.line.startswith("operation abandon"):
             (operation,) = open_operations
             again = run(world, f"operation resume {operation.operation_id} --confirm '{operation.confirmation}'")

@@ -26,6 +26,7 @@ from support.recovery.drill_world import BACKUP, TEMPORARY, Crash, DrillWorld
 from support.state.remembered import keep, said
 from support.state.team_world import TeamWorld
 from support.world import CLUSTER, HSMS, NOW, FakeGrounds, World
+from support.world_faults import healthy
 
 from hsmctl.aws.cluster import BackupState
 from hsmctl.aws.key_store import KeyStore
@@ -138,6 +139,13 @@ def _partner() -> str:
 def lab(folder: Path) -> World:
     """Each HSM is a token."""
     return World(keys=(usable("data", "extractable"),))
+
+
+def networked(folder: Path) -> World:
+    """IAM allows to read the network between its client host and the HSMs."""
+    world = healthy()
+    _change_cluster(world, subnets={hsm.zone: hsm.subnet_id for hsm in world.plane.held[CLUSTER].hsms})
+    return world
 
 
 def two_tokens(folder: Path) -> World:
@@ -498,6 +506,7 @@ SCENES = (
     Scene("hsm add --update-clients", (hosts_follow,)),
     Scene("hsm add", (unhealthy,), refusal="unhealthy"),
     Scene(f"{REMOVE} --update-clients", (hosts_follow,)),
+    Scene(REMOVE, (hosts_follow,), networked),
     Scene(REMOVE, (LAST_COPY,), refusal="last copy"),
     Scene(REMOVE, (more_keys_on_one,), refusal="keys"),
     Scene(f"cluster scale --to 0 --allow-outage parking {END}", (no_backup,), refusal="backup"),
@@ -563,6 +572,7 @@ SCENES = (
     Scene("kms key undelete data", (*KMS_KEY, f"{DELETE_KMS_KEY} --now test"), with_kms),
     Scene("mtls register anchor.pem"),
     Scene(f"mtls deregister 0x01 {END}", (certificates_on_hosts,)),
+    Scene(f"mtls deregister 0x01 {END}", (certificates_on_hosts, enforced), refusal="only trust anchor"),
     Scene(f"mtls enforce --allow-sources test {END}", (certificates_on_hosts,)),
     Scene(ENFORCE, (certificates_on_hosts,), refusal="may reach"),
     Scene(f"mtls enforce --allow-sources test {END}", (certificates_on_hosts, key_store), refusal="key store"),
