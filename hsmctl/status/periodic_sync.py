@@ -63,7 +63,8 @@ class PeriodicSyncChecks(Service):
         now = self.clock.now()
         long_ago = now - max(timedelta(days=1), every)
         memory = recall(self.connection.history, cluster.cluster_id, now)
-        checks = [memory.last_key_check(user) for user in self._stored_users(cluster) or ("",)]
+        users = self._stored_users(cluster) or self.connection.named_crypto_users(cluster.cluster_id)
+        checks = [memory.last_key_check(user) for user in users or ("",)]
         listed_at = min(check.at if check and check.at < now + every else long_ago for check in checks)
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
 

@@ -243,7 +243,7 @@ def test_a_new_password_replaces_the_stored_one_which_a_clone_may_need(world):
     world.connected()
     old = stored.read_text()
     clone(world, hsms=())
-    assert f"cluster.{CLONE}]" in world.run("kms store repair --new-password", 5).err
+    assert f"config set cluster.{CLONE}.passwords.kmsuser" in world.run("kms store repair --new-password", 5).err
     assert stored.read_text() == old
     own_place = ClusterEntry(passwords={"kmsuser": Source(SourceKind.FILE, (str(world.folder / "of-clone"),))})
     world.context = replace(world.context, cluster={CLONE: own_place}, clients=(ClientEntry(name="app1"),))

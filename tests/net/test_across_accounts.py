@@ -78,7 +78,7 @@ def test_without_access_a_working_path_names_the_owner_and_the_setting(set_up, h
     assert (verdict, codes(findings)) == ("unknown", {"CROSS_ACCOUNT_OPAQUE"})
     for finding in findings:
         assert f"account {hiding}" in finding["sentence"]
-        assert f"accounts.{hiding} = " in finding["fix"]
+        assert f"config set accounts.{hiding}.role" in finding["fix"]
         assert finding["action"] is None
 
 
@@ -231,7 +231,7 @@ def test_exposure_lists_the_members_of_another_accounts_group_or_says_that_it_ca
     ran = run(organization, {}, "net", "exposure")
     assert ran.code == ExitCode.UNKNOWN
     assert "sg-c belongs to account 333333333333" in ran.out
-    assert f"accounts.{SPOKE} = " in ran.out
+    assert f"config set accounts.{SPOKE}.role" in ran.out
     sources = run(organization, EVERYWHERE, "net", "exposure", "-o", "json").document["data"]["sources"]
     assert [(source["name"], source["verdict"]) for source in sources] == [("eni-c", "exposed")]
     organization.client = "10.1.11.5"
@@ -263,7 +263,7 @@ def test_a_saved_snapshot_knows_which_accounts_were_read(tmp_path):
     assert run(organization, {}, "net", "explain", "--from-snapshot", file).code == ExitCode.OK
     ran = run(organization, {}, "net", "collect", "--out", file)
     assert ran.code == ExitCode.PARTIAL
-    assert f"accounts.{NETWORK} = " in ran.out
+    assert f"config set accounts.{NETWORK}.role" in ran.out
     assert "ec2:" not in ran.out
     assert NETWORK in run(organization, {}, "net", "explain", "--from-snapshot", file).out
 

@@ -265,4 +265,6 @@ async def test_commands_metrics_and_the_terminal_ui_give_the_same_reason(name, t
         assert "CROSS_ACCOUNT_OPAQUE" in text
     async with staged(world.hsmctl(context), (120, 40)) as stage:
         await stage.press("n")
-        await stage.sees("UNKNOWN", "CROSS_ACCOUNT_OPAQUE")
+        await stage.sees("UNKNOWN", "another account")
+        await stage.press("d")
+        await stage.sees("CROSS_ACCOUNT_OPAQUE")

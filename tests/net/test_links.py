@@ -162,7 +162,7 @@ def test_no_links_is_said_only_if_the_path_is_known():
     assert (ran.code, ran.out) == (ExitCode.OK, "✓ no client depends on a peering, a VPN or Direct Connect\n")
     assert listed(alone(scenario("same-vpc"), "eni-nobody")) == ("unknown", {})
     ran = run(set_ups.shared_gateway_to_site(), "net", "links")
-    assert (ran.code, f"accounts.{NETWORK} = " in ran.out) == (ExitCode.UNKNOWN, True)
+    assert (ran.code, f"config set accounts.{NETWORK}.role" in ran.out) == (ExitCode.UNKNOWN, True)
 
 
 def day(*down_ages):

@@ -156,6 +156,7 @@ UNMADE: Mapping[str, str] = {
             "KY-10",
         )
     },
+    "CR-04": "hsmctl config set customer_ca customerCA.crt --create --context other",
     "BK-07": "hsmctl --region us-east-2 backup list",
     "NW-02": "aws ec2 describe-route-tables --route-table-ids TABLE",
     "LG-01": "aws s3api get-bucket-policy --bucket TRAIL && aws cloudtrail get-trail-status --name TRAIL",
