@@ -62,7 +62,7 @@ def test_a_missing_backing_key_is_named_only_if_the_whole_cluster_was_seen(world
     assert backing(world) == ["present"]
     cluster.keys = cluster.keys[:1]
     assert backing(world, 6) == ["unknown"]  # an admin may not list other users' keys; only the count can tell
-    world.estate.keys = dict.fromkeys(HSMS, [1.0, 1.0])
+    world.estate.keys = {hsm_id: [1.0, 1.0] for hsm_id in HSMS}
     assert backing(world, 1) == ["missing"]
     cluster.connected.remove(HSMS[0])
     assert backing(world, 6) == ["unknown"]
