@@ -75,7 +75,7 @@ def relay():
 @contextmanager
 def serving(line):
     """An agent without a command, and its socket."""
-    words = ["hsmctl", "key", "ssh-agent", *line.split(), "-o", "json"]
+    words = ["env", "--default-signal=INT", "hsmctl", "key", "ssh-agent", *line.split(), "-o", "json"]
     with (
         Path("agent.log").open("w") as log,
         subprocess.Popen(words, stdout=subprocess.PIPE, stderr=log, text=True) as agent,
@@ -165,7 +165,7 @@ def test_one_login_until_the_connection_is_lost(relay):
         assert ask(path, sign_request("p256"))[0] == SIGNATURE
         assert relay.connections == before + 2
         agent.send_signal(signal.SIGINT)
-        assert agent.wait() == 130
+        assert agent.wait(60) == 130
     assert not Path(path).parent.exists()
 
 
