@@ -104,7 +104,7 @@ class SafetyChecks(Service):
         key = SafetyCheck(precondition.key)
         removal = removal_of(precondition.inputs)
         samples: Outcome[Samples] = Ok({})
-        if key in _WITH_KEYS:
+        if key in _WITH_KEYS and len(safety_checks.existing_hsms(clusters[0])) > 1:
             samples = self._key_counts(clusters[0])
         rechecked = self._checked(key, clusters[0], removal, samples, {})
         if rechecked.waiver == LAST_COPY_WAIVER and precondition.waiver != LAST_COPY_WAIVER:
