@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Partial, UsageError
+from hsmctl.base.errors import Conflict, Partial, UsageError, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import counted, printable
 from hsmctl.change.operations import Runner
@@ -125,7 +125,9 @@ class KeyShare(Service):
             approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
             change_sharing = session.share_key if shared else session.unshare_key
             change_sharing(key.reference, inputs.with_user, approval)
-            if not is_as_wanted(by_reference(session, key.reference), inputs.with_user, shared=shared):
+            with after_change(f"the sharing with {inputs.with_user} was changed"):
+                changed_key = by_reference(session, key.reference)
+            if not is_as_wanted(changed_key, inputs.with_user, shared=shared):
                 raise Partial(step.says, "the change is not on every HSM", "run the command again")
         return {}
 

@@ -156,6 +156,7 @@ def test_each_function_that_reads_fails_once(all_trials):
     [
         (f"hsm remove {HSMS[0]} [networked]", "console_chooser.open"),
         ("cluster scale --to 0 --allow-outage parking", "safety_checks._key_counts"),
+        ("key share data --with ann", "share._run"),
         ("key rotate data --rename-old old", "cluster_attributes.set"),
         ("mtls enforce --allow-sources test", "mtls.act"),
         ("recovery clean [restoring]", "drill_removal._checked"),
