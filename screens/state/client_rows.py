@@ -179,7 +179,7 @@ class ClientRow(NamedTuple):
 
     @property
     def last_connection(self) -> tuple[Mark, str, datetime] | None:
-        """Whether cloudhsm-cli connected during its check, and when. `client add` makes this test, and stores none."""
+        """Whether cloudhsm-cli connected during its check, and when. Only a full success is stored as a test."""
         if self.reading is None:
             return None
         findings = (finding for check in self.reading.checks for finding in check.findings)

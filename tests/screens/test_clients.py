@@ -143,7 +143,7 @@ async def test_a_slow_host_delays_only_its_own_row_and_then_says_why_it_is_unkno
         world.clients.errors["app2"] = DOWN
         world.clients.look = lambda host: (host == "app1" or answered.wait(30), look(host))[1]
         await stage.pilot.press("at")
-        await stage.sees_line("app1", "passed and connected", "✓ connected")
+        await stage.sees_line("app1", "passed and connected", "✓ 3/3")
         await stage.sees_line("app2", "checking", "no result")
         screen = stage.app.current_screen
         assert screen.form_values(forms.form(("client", "remove"))) == {"host": ("app1",), "cluster": (CLUSTER,)}
@@ -151,7 +151,7 @@ async def test_a_slow_host_delays_only_its_own_row_and_then_says_why_it_is_unkno
         answered.set()
         await stage.sees_line("app2", "UNKNOWN: connection refused")
         await stage.settle()
-        await stage.sees_line("app1", "connected 0 s ago")
+        await stage.sees_line("app1", "3/3 0 s ago")
         world.clock.sleep(7)
         screen.tick()
-        assert "connected 7 s ago" in stage.text
+        assert "3/3 7 s ago" in stage.text

@@ -11,7 +11,7 @@ from hsmctl.screens.state.check_arguments import check_options
 from support.screens.stage import NEVER, opened, staged
 from support.world import HSMS, World, lab_context
 
-from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
@@ -128,7 +128,7 @@ async def test_the_lab_is_checked_as_a_real_cluster_until_its_own_way_is_asked_f
     [
         ("--via lab-node", "only the lab's HSMs"),
         ("--via nothing", "'nothing' is not one of"),
-        ("--deep", "cannot be read one by one"),
+        ("--deep --via each-hsm", "only compares key listings"),
         ("--client nobody", "no such client host"),
         ("--baseline keys.json", "only in a shell"),
         ("--help", "no such option"),
@@ -138,6 +138,13 @@ async def test_the_lab_is_checked_as_a_real_cluster_until_its_own_way_is_asked_f
 def test_arguments_that_do_not_fit_are_refused(line: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         check_options(line, World().hsmctl(PROD))
+
+
+def test_a_deep_check_of_a_real_cluster_needs_the_setting_and_yes() -> None:
+    with pytest.raises(Denied, match="does not set deep_allow"):
+        check_options("--deep --yes", World().hsmctl(PROD))
+    with pytest.raises(UsageError, match="uses each key named web"):
+        check_options("--deep", World().hsmctl(replace(PROD, deep_allow=("web",))))
 
 
 def test_arguments_mean_what_they_mean_in_a_shell() -> None:

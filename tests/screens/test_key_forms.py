@@ -178,8 +178,8 @@ def test_a_plan_keeps_the_spelling_of_a_label():
 
 def test_a_cipher_fits_the_key_and_decrypting_spares_the_original(tmp_path):
     (tmp_path / "a.txt").touch()
-    assert _filled_in("encrypt", file="a.txt")[1] == "web-09 a.txt --algorithm rsa-oaep --out a.txt.enc"
-    assert _filled_in("decrypt", "AES", file="a.txt.enc")[1] == "web-09 a.txt.enc --algorithm aes-gcm --out a-2.txt"
+    assert _filled_in("encrypt", file="a.txt")[1] == "web-09 a.txt --out a.txt.enc --algorithm rsa-oaep"
+    assert _filled_in("decrypt", "AES", file="a.txt.enc")[1] == "web-09 a.txt.enc --out a-2.txt --algorithm aes-gcm"
 
 
 def test_export_names_the_file_after_the_key_and_the_format():
