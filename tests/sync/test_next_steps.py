@@ -15,7 +15,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.observation import KeyCount, Method, Observation, Scope
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.status.rules.causes import during_repairs
-from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
@@ -56,12 +56,13 @@ def missing(lacking=(FAULTY,), holders=(GOOD,), minutes=60, name="kek", *, read=
     return look
 
 
-def judged(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True, held_at=HOLD.set_at):
+def judged(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True, held_at=HOLD.set_at, reach=None):
     facts = Facts(
         cluster=replace(three_hsms(), hsms=hsms),
         at=NOW,
         memory=memory_of(*looks),
         hold=Ok(hold),
+        reach=reach,
         actions=EarlierActions(purchases=bought, is_hold_for_keys=for_keys, held_at=held_at),
     )
     return cluster_status(facts).problems
@@ -152,6 +153,14 @@ def test_the_repair_of_a_failed_hsm_is_one_problem_with_the_same_rows_to_the_end
     assert rows(hsms=(GOOD, FAILED, NEW), **repairing) == "✓●-"
     assert rows(CHECKED, hsms=(GOOD, FAILED, NEW), **repairing) == "✓✓●"
     assert rows(CHECKED, hsms=(GOOD, replace(FAILED, state=HsmState.DELETE_IN_PROGRESS), NEW), **repairing) == "✓✓»"
+
+
+@pytest.mark.parametrize(("cut_off", "count"), [((FAULTY,), 1), ((GOOD,), 2), ((GOOD, FAULTY), 2)])
+def test_a_path_to_the_hsm_that_is_being_deleted_is_no_second_problem(cut_off, count):
+    reach = ClientReach(verdicts={"app1": "blocked"}, hsms=3, blocked={"app1": [hsm.hsm_id for hsm in cut_off]})
+    leaving = replace(FAILED, state=HsmState.DELETE_IN_PROGRESS)
+    problems = judged(CHECKED, hsms=(GOOD, leaving, NEW), hold=None, bought=(BOUGHT,), reach=Ok(reach))
+    assert [problem.part_of for problem in during_repairs(problems, NOW)].count(None) == count
 
 
 @pytest.mark.parametrize(
