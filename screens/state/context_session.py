@@ -95,6 +95,8 @@ class ContextSession:
         """Whether AWS is asked; a context with tokens alone has no cluster to ask about."""
         self.opened_tokens: set[str] = set()
         """The names of the tokens that have accepted their PIN here."""
+        self.listed_keys: dict[str, int] = {}
+        """By cluster id: how many keys the Keys view listed last."""
         self._publish = publish
         self.epoch = 0
         """Counts the moments at which everything read before became outdated."""

@@ -277,7 +277,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK, *REPORTS, TEST_TOKEN)
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, DESCRIBE, DELETE, IMPORT, ROTATE, EXPORT, FILTER)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, DESCRIBE, DELETE, IMPORT, ROTATE, FILTER)
     split = "-beside"
     own: OwnData[Listing]
 
@@ -599,8 +599,14 @@ class KeyScreen(ClusterOrTokenScreen):
         has_other_owners = any(map(self._other_owner, self._rows.rows))
         self.keys_table.show(self._rows.rows, _COLUMNS_OF_SEVERAL_USERS if has_other_owners else _COLUMNS)
         self._entitle(self.own.value)
+        if self.cluster:
+            self.session.listed_keys[self.cluster.cluster_id] = self._scope(self.own.value).listed_keys
         self.verdict.update()
         self.update_header()
+
+    def _scope(self, listing: Listing) -> KeyScope:
+        scope = self._rows.scope or visible_keys(listing).scope
+        return scope or KeyScope.of(listing.inventory.key_count, (), (), listing.inventory.total_keys)
 
     def _verdict(self, listing: Listing, width: int) -> list[Spans]:
         rows = self._rows
@@ -635,9 +641,7 @@ class KeyScreen(ClusterOrTokenScreen):
         else:
             verdict = Mark.UNPROVEN, "empty", "No keys"
         tally = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
-        key_scope = rows.scope or visible_keys(listing).scope
-        key_scope = key_scope or KeyScope.of(inventory.key_count, (), (), inventory.total_keys)
-        scope = (SPACE, (key_scope.line, TextRole.MUTED))
+        scope = (SPACE, (self._scope(listing).line, TextRole.MUTED))
         return [*verdict_lines(*verdict, width), apart(scope, tally, width) if tally else scope]
 
     def _passed_on_token(self) -> str:

@@ -42,6 +42,7 @@ from hsmctl.screens.views.overview_panels import (
     capacity_lines,
     client_columns,
     client_rows,
+    key_count_note,
     no_client_lines,
 )
 from hsmctl.screens.views.problem_panel import ProblemPanel, problem_keys
@@ -54,7 +55,7 @@ from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
 from textual import on, work
 from textual.app import ComposeResult
-from textual.events import DescendantFocus, Key
+from textual.events import DescendantFocus, Key, ScreenResume
 from textual.geometry import Size
 from textual.widget import Widget
 
@@ -98,6 +99,7 @@ class OverviewScreen(ClusterBaseScreen):
         )
         self._zones = ZoneCards()
         self._capacity = Detail(id="capacity")
+        self._capacity_panel = Panel("Capacity", self._capacity)
         self._clients: Table[ClientRow] = Table((), lambda client: client.name, id="clients", empty=READING)
         self._backups = Detail()
         self._events = Detail()
@@ -175,7 +177,7 @@ class OverviewScreen(ClusterBaseScreen):
         with Area(id="summary", classes="row"):
             yield Panel("Clients", self._clients, note="HSMs")
             yield Panel("Backups", self._backups)
-            yield Panel("Capacity", self._capacity)
+            yield self._capacity_panel
         with _LastRow(classes="rest"):
             yield Panel("Recent events (UTC)", self._events, id="events")
             yield self._sessions
@@ -214,6 +216,7 @@ class OverviewScreen(ClusterBaseScreen):
         else:
             self._backups.draw(lambda room: backup_lines(status, now(), room))
         self._capacity.draw(lambda room: capacity_lines(cluster, status, room.width, roomy=self._is_roomy))
+        self._explain_key_count()
         self._show_sessions()
         self._events.draw(self._event_lines)
 
@@ -354,6 +357,11 @@ class OverviewScreen(ClusterBaseScreen):
         if name and not self._is_of_selection(problem):
             return f"This problem does not name {name}, which is selected."
         return ""
+
+    @on(ScreenResume)
+    def _explain_key_count(self) -> None:
+        note = key_count_note(self._status, self.session.listed_keys.get(self.cluster.cluster_id))
+        self._capacity_panel.note(note if self._is_roomy else "")  # a narrow panel shows no count
 
     def _show_zones(self) -> None:
         size = self.app.size

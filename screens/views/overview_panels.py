@@ -194,6 +194,19 @@ def capacity_lines(cluster: Cluster, status: ClusterStatus | None, width: int, *
     return [*(_meter_line(meter, width, roomy=roomy) for meter in _meters(cluster, status)), *_zone_loss(cluster)]
 
 
+def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> str:
+    """Why CloudWatch's count of keys is not what the last check or the Keys view listed; empty if it is."""
+    if status is None or status.facts is None:
+        return ""
+    meter = next(_meters(status.cluster, status))
+    if meter.what != "keys" or meter.part is None:
+        return ""
+    check = status.facts.last_check
+    listed_by_check = check.key_count.total if check and check.key_count else None
+    listed = {listed_in_keys, listed_by_check} - {None, round(meter.part * meter.most)}
+    return "Keys of all users, delayed" if listed else ""
+
+
 def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
     type_limits = limits(cluster.hsm_type)
     findings = status.findings if status else ()

@@ -250,3 +250,18 @@ async def test_slow_aws_is_a_problem_from_the_second_slow_answer_until_a_fast_on
             del delays[0]
             await stage.app.sessions.members[0].look()
             await (stage.sees if shown else stage.misses)("AWS is slow: it took")
+
+
+@pytest.mark.parametrize(("listed_by", "counted"), [("c", 2), ("K", 2), ("c", 1)])
+async def test_a_count_of_keys_that_differs_from_a_listing_says_why(listed_by, counted):
+    world = healthy()
+    world.estate.keys = dict.fromkeys(HSMS, (counted,) * 20)
+    async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
+        await stage.sees_line("Keys", f"{counted} of 16,666")
+        await stage.misses("Keys of all users, delayed")
+        await stage.press(listed_by)
+        await stage.settle()
+        await stage.press("1")
+        await stage.settle()
+        await stage.sees_line("Keys", f"{counted} of 16,666")
+        assert ("Keys of all users, delayed" in stage.text) == (counted != 1)
