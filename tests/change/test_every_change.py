@@ -47,8 +47,11 @@ NOT_NEEDED = {
     r"^user .*\| ssm\.get_parameter_history\(.*silently": "if IAM denies it, DescribeParameters gives the same answer",
 }
 """The reads that a change may go on without, as patterns of the scene and the judge's complaint, and why."""
-TOLERATED = r"^hsm add: unhealthy .*HsmUnhealthy"
-"""An HSM can be added while CloudWatch stays down: its state in AWS is checked, and the plan says what is not."""
+TOLERATED = {
+    Failure.LASTING: r"^hsm add: unhealthy .*HsmUnhealthy",
+    Failure.REFUSED: r"^hsm add --update-clients \| clients.look.*run afterwards: hsmctl client configure",
+}
+"""An HSM can be added while CloudWatch stays down, or a host denies the login; the plan says what is left out."""
 OPENING_READS = (
     "aws.identity.caller",
     "aws.plane.clusters",
@@ -98,7 +101,9 @@ def all_trials(tmp_path_factory):
 
 
 def faults(trials: Trials, reads, failure: Failure) -> list[str]:
-    allowed = [*NOT_NEEDED, *([TOLERATED] if failure is Failure.LASTING else [])]
+    allowed = [*NOT_NEEDED]
+    if failure in TOLERATED:
+        allowed.append(TOLERATED[failure])
     complaints = [f"{trials.scene} | {fault}" for read in reads if (fault := trials.fault(read, failure))]
     return [text for text in complaints if not any(re.search(pattern, text, re.DOTALL) for pattern in allowed)]
 
