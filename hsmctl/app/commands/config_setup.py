@@ -60,13 +60,7 @@ class TerminalDialog:
     repeats=True,
     chooses_context=True,
 )
-@click.option(
-    "--cluster",
-    "clusters",
-    multiple=True,
-    metavar="ID",
-    help="Set up only this cluster, by id or name; repeatable. Default: ask, or all.",
-)
+@click.argument("clusters", nargs=-1)
 @click.option(
     "--host",
     "hosts",
@@ -118,7 +112,8 @@ def setup(
     "skip", or answered by an option; --profile, --region and --context answer the first ones. Run it again to add a
     new user, host or cluster.
 
-    The exit code is that of `sync check`, or 6 if an option's answer did not work.
+    With CLUSTERS, by id or name, it sets up only those. The exit code is that of `sync check`, or 6 if an
+    option's answer did not work.
     """
     answers = Answers(
         clusters=clusters,
