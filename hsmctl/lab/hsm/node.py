@@ -174,7 +174,10 @@ class Node:
         entry = self._outbox.finish(call.entry, tuple(sorted(changed)))
         if not entry.names:
             return 0
-        self.send_event({**_change_event(entry), "is_certificate": self.library.changed_certificate})
+        event = _change_event(entry)
+        if self.library.changed_certificate:
+            event = {**event, "is_certificate": True}
+        self.send_event(event)
         return entry.number
 
     def replicated(self, number: int, *, settled: bool) -> None:
