@@ -246,3 +246,5 @@ ALL = (
     ABANDON,
 )
 """Commands that the configuration may name without loading all screens."""
+REPAIRS = (CHECK, HOLD, RELEASE, ADD, REMOVE, REPLACE)
+"""What the views of a whole cluster offer to check and repair it."""

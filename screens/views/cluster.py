@@ -10,15 +10,13 @@ from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, pr
 from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization, report_command
 from hsmctl.screens.state.command_list import (
     ADD,
-    CHECK,
     DESCRIBE,
     FILTER,
     FIX,
-    HOLD,
     INITIALIZATION,
     OPEN,
-    RELEASE,
     REMOVE,
+    REPAIRS,
     REPLACE,
 )
 from hsmctl.screens.state.context_session import ContextSession
@@ -79,17 +77,7 @@ CAPACITY = report_command("capacity", "show how much of each limit is used", "cl
 class ClusterScreen(ClusterBaseScreen):
     """The screen of one cluster."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (
-        *ClusterBaseScreen.commands,
-        CHECK,
-        HOLD,
-        RELEASE,
-        ADD,
-        REMOVE,
-        REPLACE,
-        *FORMS,
-        CAPACITY,
-    )
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *REPAIRS, *FORMS, CAPACITY)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, ADD, REPLACE, REMOVE, FILTER)
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:

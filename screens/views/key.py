@@ -605,8 +605,12 @@ class KeyScreen(ClusterOrTokenScreen):
         self.update_header()
 
     def _scope(self, listing: Listing) -> KeyScope:
+        """The rows also have the keys that a check has found, but that the listed HSM lacks."""
         scope = self._rows.scope or visible_keys(listing).scope
-        return scope or KeyScope.of(listing.inventory.key_count, (), (), listing.inventory.total_keys)
+        scope = scope or KeyScope.of(listing.inventory.key_count, (), (), listing.inventory.total_keys)
+        kinds = self._rows.kinds
+        shown_keys = kinds["secret"] + kinds["private"] + kinds["public"] + 2 * kinds["pair"]
+        return replace(scope, listed_keys=max(scope.listed_keys, shown_keys)) if scope.complete else scope
 
     def _verdict(self, listing: Listing, width: int) -> list[Spans]:
         rows = self._rows

@@ -18,11 +18,10 @@ from hsmctl.screens.state.command_list import (
     EVIDENCE,
     FIX,
     FLEET,
-    HOLD,
     INITIALIZATION,
     OPEN,
-    RELEASE,
     REMOVE,
+    REPAIRS,
     REPLACE,
 )
 from hsmctl.screens.state.context_session import ContextSession
@@ -82,16 +81,7 @@ class _LastRow(Area):
 class OverviewScreen(ClusterBaseScreen):
     """The first tab. Keys act on what was selected last: an HSM, a problem or a client."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (
-        *ClusterBaseScreen.commands,
-        CHECK,
-        HOLD,
-        RELEASE,
-        ADD,
-        REMOVE,
-        REPLACE,
-        EVIDENCE,
-    )
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *REPAIRS, EVIDENCE)
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._problems_panel = ProblemPanel(
