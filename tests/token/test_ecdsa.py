@@ -66,7 +66,7 @@ KEY = ec.generate_private_key(ec.SECP256R1())
         ("P-256", bytes(65), signature(KEY)),
         ("P-256", point(KEY), b""),
         ("P-256", point(KEY), bytes(64)),
-        ("P-256", point(KEY), signature(KEY)[1:]),
+        ("P-256", point(KEY), signature(KEY)[:-1]),
     ],
     ids=["other curve", "other kind", "no point", "point of zeros", "no signature", "signature of zeros", "cut off"],
 )
