@@ -433,8 +433,18 @@ class ClientSetups(Service):
         _check_changeable(state)
         return plan
 
-    def plan_several(self, cluster: Cluster, hosts: Sequence[str], title: str, plan_one: Callable[[str], Plan]) -> Plan:
+    def plan_several(
+        self,
+        cluster: Cluster,
+        hosts: Sequence[str],
+        title: str,
+        plan_one: Callable[[str], Plan],
+        *,
+        keeps_tunnels: bool = False,
+    ) -> Plan:
         """One plan for these hosts; without any, for all hosts of the cluster except those that serve another.
+
+        With `keeps_tunnels`, a host with a tunnel is changed only if it is named.
 
         A host for which nothing can be planned is an unmet precondition, so that it hides no other.
 
@@ -444,12 +454,16 @@ class ClientSetups(Service):
         names = tuple(dict.fromkeys(hosts)) or self.connection.host_names(cluster, self.connection.clients.names())
         owners = self.ownership()
 
-        def plan_unless_foreign(host: str) -> Plan | None:
-            if not hosts and owners.serves_only_others(self.connection.clients.look(host), cluster.cluster_id):
-                return None
+        def plan_or_warning(host: str) -> Plan | str:
+            if not hosts:
+                state = self.connection.clients.look(host)
+                if owners.serves_only_others(state, cluster.cluster_id):
+                    return f"{host} is left out, because it serves another cluster"
+                if keeps_tunnels and state.has_tunnel:
+                    return f"{host} is left out, because it uses a tunnel; name it to connect without the tunnel"
             return plan_one(host)
 
-        outcomes = dict(each_within(names, plan_unless_foreign, clock=self.clock, seconds=_PLAN_SECONDS))
+        outcomes = dict(each_within(names, plan_or_warning, clock=self.clock, seconds=_PLAN_SECONDS))
         steps: list[Step] = []
         warnings = []
         obstacles = []
@@ -460,8 +474,8 @@ class ClientSetups(Service):
                     warnings.append(f"key operations on {host} are not prepared: {outcome.error}")
                 elif not isinstance(outcome.error, NothingToFix):
                     obstacles.append(_obstacle(host, outcome.error))
-            elif outcome.value is None:
-                warnings.append(f"{host} is left out, because it serves another cluster")
+            elif isinstance(outcome.value, str):
+                warnings.append(outcome.value)
             else:
                 steps += [replace(step, says=f"{host}: {step.says}") for step in outcome.value.steps]
                 warnings += outcome.value.warnings

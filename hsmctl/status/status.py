@@ -18,7 +18,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import each, within
 from hsmctl.base.pem import read_certificates
-from hsmctl.base.settings.clients import has_client_host
+from hsmctl.base.settings.clients import client_host_names, has_client_host
 from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
@@ -151,6 +151,7 @@ class StatusChecks(Service):
                 accepted_users=required_users(self.connection.context_of(cluster)).accepted,
                 open_operations=_operations_of(cluster.cluster_id, journal),
                 actions=value_or(journal, _Journal((), {})).actions.get(cluster.cluster_id, EarlierActions()),
+                client_hosts=client_host_names(self.connection.context_of(cluster)),
                 has_client_hosts=has_client_host(self.connection.context_of(cluster)),
                 price_per_hour=self.context.price_per_hour,
                 drills=_drills_of(cluster.cluster_id, drills),

@@ -370,6 +370,8 @@ class EvidenceChecks(Service):
     ) -> ClusterEvidence:
         """Add the report of a client host, and the keys if the level `login` is wanted."""
         skipped: list[SkippedHost] = []
+        host_names = self.connection.host_names(evidence.cluster_id)
+        evidence = replace(evidence, has_other_hosts=len(host_names) > 1 and (not host or host in host_names))
         try:
             with self.connection.console.open(evidence.cluster_id, host, skipped=skipped) as console:
                 evidence = replace(evidence, skipped_hosts=tuple(skipped))
@@ -379,9 +381,9 @@ class EvidenceChecks(Service):
                 logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or (), may_prompt=may_prompt)
                 return self._with_keys(evidence, console, logins, deadline, absent_users)
         except HsmctlError as error:
-            if host and (isinstance(error, NotServed) or host not in self.connection.host_names(evidence.cluster_id)):
+            if host and (isinstance(error, NotServed) or host not in host_names):
                 evidence = replace(evidence, asked_wrong_host=True)
-            if not host or host in self.connection.host_names(evidence.cluster_id):
+            if not host or host in host_names:
                 evidence = replace(evidence, skipped_hosts=tuple(skipped))
             return _failed(evidence, EvidenceLevel.HOST, error)
 

@@ -252,7 +252,7 @@ def test_each_host_that_a_check_found_without_a_valid_address_is_a_problem_until
 def test_a_check_names_the_host_that_it_skipped():
     _, typed = stranded("app1")
     assert "Skipped a client host: app1 is configured for 10.9.9.9" in typed("sync check").out
-    assert "hsmctl client configure app1" in typed("status --no-reach").out
+    assert f"hsmctl client configure --all --cluster {CLUSTER}" in typed("status --no-reach").out
 
 
 def test_a_host_that_may_belong_to_a_cluster_without_hsms_is_not_stranded_in_this_one():
@@ -260,3 +260,37 @@ def test_a_host_that_may_belong_to_a_cluster_without_hsms_is_not_stranded_in_thi
     parked = replace(three_hsms(), cluster_id="cluster-parked23456", hsms=())
     assert serving(configuration, three_hsms(), []).is_stranded
     assert not serving(configuration, three_hsms(), [parked]).is_stranded
+
+
+def test_the_advice_for_one_outdated_host_repairs_those_that_nobody_has_read():
+    world, typed = stranded("app2")
+    addresses = world.clients.hosts["app1"]
+    world.clients.hosts["app1"] = addresses[:2]
+    advice = f"client configure --all --cluster {CLUSTER}"
+    assert advice in typed("status --host --no-reach").out
+    assert typed(advice).code == 0
+    assert set(world.clients.hosts["app2"]) == set(addresses)
+
+
+def test_the_repair_of_all_hosts_keeps_a_tunnel():
+    world, typed = stranded("app1")
+    world.clients.hosts["app2"] = ("127.0.0.1",)
+    assert typed("client configure --all").code == 0
+    assert world.clients.hosts["app2"] == ("127.0.0.1",)
+
+
+def test_status_counts_the_hosts_that_it_did_not_check():
+    _, typed = stranded()
+    assert (
+        f"Did not check 2 client hosts (run hsmctl client check --cluster {CLUSTER}" in typed("status --no-reach").out
+    )
+    assert "Did not check 1 client host " in typed("status --host --no-reach").out
+
+
+def test_a_host_that_cannot_connect_is_not_hidden_by_the_next():
+    world, typed = stranded()
+    world.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli on app1", "certificate verify failed")
+    status = typed("status --host --no-reach")
+    assert status.code == 6
+    assert "next: hsmctl client check app1" in status.out
+    assert "next: hsmctl client check app1" in typed("sync check").out

@@ -356,7 +356,8 @@ def _plan_for_hosts(
     if len(hosts) == 1:
         return plan_one(target, hosts[0])
     title = f"{verb_name} the CloudHSM client of {some(hosts) or 'all hosts'} for {target.cluster_id}"
-    return session.connection.use(ClientSetups).plan_several(target, hosts, title, partial(plan_one, target))
+    setups = session.connection.use(ClientSetups)
+    return setups.plan_several(target, hosts, title, partial(plan_one, target), keeps_tunnels=verb_name == "configure")
 
 
 def _pair(certificate: str | None, key: str | None) -> CertificatePaths | None:

@@ -8,9 +8,14 @@ from hsmctl.base.settings.hints import HOST, INSTANCE, NAME, set_client
 from hsmctl.base.settings.tokens import has_only_tokens
 
 
+def client_host_names(context: Context) -> tuple[str, ...]:
+    """The clients on which hsmctl can run programs."""
+    return tuple(entry.name for entry in context.clients if entry.remote or entry.name == "local")
+
+
 def has_client_host(context: Context) -> bool:
     """Whether the context has a client on which hsmctl can run programs."""
-    return any(entry.remote or entry.name == "local" for entry in context.clients)
+    return bool(client_host_names(context))
 
 
 def client_hint(context: Context, key: str) -> str:

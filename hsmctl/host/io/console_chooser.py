@@ -7,11 +7,12 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
 from hsmctl.aws.account import Account
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
 from hsmctl.host.io.trusted_ca import check_trusted_ca
-from hsmctl.host.rules.serving import Serving, SkippedHost, not_served, serving
+from hsmctl.host.rules.serving import Serving, SkippedHost, configure_command, not_served, serving
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,16 +71,14 @@ class ConsoleChooser:
                         check_trusted_ca(name, console.trusted_ca(), cluster)
                 except (Unreachable, Conflict) as error:
                     errors_by_host[name] = error
-                    skipped.append(SkippedHost(name=name, says=f"{name} could not be asked ({error})"))
+                    skipped.append(_unread_host(name, cluster_id, error))
                     continue
                 if verdict.serves:
                     stack.enter_context(attempt.pop_all())
                     return console
                 not_serving.append((name, verdict))
                 if not verdict.other_clusters:
-                    skipped.append(
-                        SkippedHost(name=name, says=f"{name} {verdict.why}", is_stranded=verdict.is_stranded)
-                    )
+                    skipped.append(_unused_host(name, cluster_id, verdict, has_other_hosts=len(names) > 1))
         if not not_serving:
             raise errors_by_host[names[-1]]
         refusal = not_served(cluster, not_serving)
@@ -89,3 +88,25 @@ class ConsoleChooser:
         reasons = [refusal.why, *(f"{name} could not be asked ({error})" for name, error in errors_by_host.items())]
         hint = next(iter(errors_by_host.values())).hint
         raise Unreachable(f"cannot read {cluster_id}", "; ".join(reasons), hint)
+
+
+def _unread_host(name: str, cluster_id: str, error: HsmctlError) -> SkippedHost:
+    return SkippedHost(
+        name=name,
+        says=f"{name} could not be asked ({error})",
+        is_broken=isinstance(error, Unreachable),
+        fix=error.hint or Command("client check", name, cluster=cluster_id),
+    )
+
+
+def _unused_host(name: str, cluster_id: str, verdict: Serving, *, has_other_hosts: bool) -> SkippedHost:
+    fix = Command("client check", name, cluster=cluster_id)
+    if verdict.is_stranded:
+        fix = configure_command(cluster_id, name, has_other_hosts=has_other_hosts)
+    return SkippedHost(
+        name=name,
+        says=f"{name} {verdict.why}",
+        is_stranded=verdict.is_stranded,
+        is_broken=verdict.is_stranded or verdict.is_unconfigured,
+        fix=fix,
+    )

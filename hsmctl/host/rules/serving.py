@@ -28,6 +28,7 @@ class Serving:
     has_tunnel: bool = False
     is_stranded: bool = False
     """Whether it is meant for the cluster, but none of its addresses is an HSM any more."""
+    is_unconfigured: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +39,9 @@ class SkippedHost:
     says: str
     """A sentence that begins with its name."""
     is_stranded: bool = False
+    is_broken: bool = False
+    """Whether it did not answer or cannot connect. A host with a tunnel or without cloudhsm-cli may be in order."""
+    fix: str = ""
 
 
 class NotServed(Conflict):
@@ -70,7 +74,7 @@ def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iter
         return Serving(serves=False, why=why, has_tunnel=True)
     addresses = [address for address in entry.addresses if address != UNCONFIGURED]
     if not addresses:
-        return Serving(serves=False, why="was never configured")
+        return Serving(serves=False, why="was never configured", is_unconfigured=True)
     parked = [other for other in others if other.state.in_service and not hsm_addresses(other)]
     is_meant = bool(entry.cluster_id) or not parked  # else its addresses may be those of a cluster without HSMs
     why = f"is configured for {some(addresses)}, where the cluster has no HSM"
@@ -81,6 +85,13 @@ def hsm_addresses(cluster: Cluster) -> frozenset[str]:
     """The IPv4 and IPv6 addresses of a cluster's HSMs, spelled as in a parsed configuration."""
     hsms = [hsm for hsm in cluster.hsms if hsm.state is not HsmState.DELETED]
     return frozenset(usual_address(address) for hsm in hsms for address in (hsm.address, hsm.address6) if address)
+
+
+def configure_command(cluster_id: str, host: str, *, has_other_hosts: bool) -> Command:
+    """The repair of outdated addresses. The HSMs have changed for every host, also for those that nobody has read."""
+    if has_other_hosts:
+        return Command("client configure", cluster=cluster_id, options={"--all": True})
+    return Command("client configure", host, cluster=cluster_id)
 
 
 def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotServed:

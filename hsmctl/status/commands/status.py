@@ -195,6 +195,8 @@ def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
         not_asked = "Skipped key values and attributes (run a sync check of each cluster)"
     elif statuses:
         not_asked = _NOT_ASKED
+    if not_asked and (unchecked := _unchecked_hosts(statuses)):
+        not_asked += ". " + unchecked
     return StatusShown(
         severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
         says=_summary(causes, len(statuses), [region.place for region in unread], errors),
@@ -205,6 +207,20 @@ def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
         not_asked=not_asked,
         unfinished=tuple(unfinished),
     )
+
+
+def _unchecked_hosts(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -> str:
+    """The sentence about the client hosts that were not tried, unless --host covers them: it reads one a cluster."""
+    hosts: set[tuple[str, str]] = set()
+    checks = []
+    for region, status in statuses:
+        if status.facts and len(status.facts.client_hosts) > 1 and status.facts.unchecked_hosts:
+            hosts.update((region.context, name) for name in status.facts.unchecked_hosts)
+            checks.append(_in_region(region, Command("client check", cluster=status.cluster.cluster_id)))
+    if not checks:
+        return ""
+    step = checks[0] if len(checks) == 1 else "a client check of each cluster"
+    return f"Did not check {counted(len(hosts), 'client host')} (run " + step + ")"
 
 
 def _in_region(region: RegionReader, row: T) -> T:

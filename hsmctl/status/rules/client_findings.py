@@ -12,6 +12,7 @@ from hsmctl.base.text_format import some
 from hsmctl.cluster.rules.client_ownership import STRANDED
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.probe import LOCAL
+from hsmctl.host.rules.serving import configure_command
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
@@ -19,7 +20,7 @@ from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.state.rules.open_problems import Standing
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.evidence.cluster_evidence import some_hsms
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
 
 def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
@@ -158,6 +159,7 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
         if stored.subject.topic is not Topic.ADDRESSES or facts.is_host_gone(client, open_problem.found_in.at):
             continue
         is_stranded = stored.cause == STRANDED
+        has_other_hosts = facts.has_hosts_beside(client)
         problem = Problem(
             topic=StatusTopic.REACH,
             severity=StatusSeverity.CRITICAL if is_stranded else StatusSeverity.WARNING,
@@ -167,12 +169,39 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
             about=" ".join(stored.subject),
             client=client,
             at=open_problem.found_in.at,
-            fix=Fix(command=Command("client configure", client, cluster=facts.cluster.cluster_id)),
+            fix=Fix(command=configure_command(facts.cluster.cluster_id, client, has_other_hosts=has_other_hosts)),
         )
         if open_problem.standing is Standing.OLD:
-            check = Fix(command=Command("client check", client, cluster=facts.cluster.cluster_id))
-            problem = replace(problem, severity=StatusSeverity.UNKNOWN, fix=check)
+            problem = replace(problem, severity=StatusSeverity.UNKNOWN, fix=check_fix(facts, client))
         yield problem
+
+
+def check_fix(facts: Facts, client: str) -> Fix:
+    """The check of a host with a problem, and of the cluster's other hosts, which may have the same."""
+    hosts = () if facts.has_hosts_beside(client) else (client,)
+    return Fix(command=Command("client check", *hosts, cluster=facts.cluster.cluster_id))
+
+
+def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
+    """The broken hosts that were tried in vain, unless the stored addresses or the failure of the look name them."""
+    if not isinstance(facts.coverage, Ok):
+        return
+    evidence = facts.coverage.value.evidence
+    if EvidenceLevel.HOST in evidence.failures and not evidence.host:
+        return
+    for host in evidence.skipped_hosts:
+        if host.is_broken and not host.is_stranded:
+            yield Problem(
+                topic=StatusTopic.REACH,
+                severity=StatusSeverity.UNKNOWN,
+                cause=Cause.NOT_CONNECTED,
+                brief="host skipped",
+                says=f"client host {host.says}",
+                about=host.name,
+                client=host.name,
+                grade=None,
+                fix=Fix.of_hint(host.fix),
+            )
 
 
 def of_availability(facts: Facts) -> Iterator[Problem]:
@@ -193,7 +222,7 @@ def of_availability(facts: Facts) -> Iterator[Problem]:
             about=" ".join(stored.subject),
             client=client,
             at=open_problem.found_in.at,
-            fix=Fix(command=Command("client check", client, cluster=facts.cluster.cluster_id)),
+            fix=check_fix(facts, client),
         )
         if open_problem.standing is not Standing.OLD:
             add_hsm = Command("hsm add", cluster=facts.cluster.cluster_id)

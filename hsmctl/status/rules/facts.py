@@ -80,6 +80,8 @@ class Facts:
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
     accepted_users: frozenset[str] = frozenset()
     """The crypto users whose keys it need not list."""
+    client_hosts: tuple[str, ...] = ()
+    """Those of the clients on which hsmctl can run programs."""
     has_client_hosts: bool = False
     price_per_hour: Decimal | None = None
     actions: EarlierActions = field(default_factory=EarlierActions)
@@ -138,6 +140,19 @@ class Facts:
             has_client_hosts=self.has_client_hosts,
             price_per_hour=self.price_per_hour,
         )
+
+    @property
+    def unchecked_hosts(self) -> tuple[str, ...]:
+        """The client hosts that were not tried for `coverage`, which ends at the first that serves the cluster."""
+        if not isinstance(self.coverage, Ok):
+            return self.client_hosts
+        evidence = self.coverage.value.evidence
+        tried_hosts = {evidence.host, *(host.name for host in evidence.skipped_hosts)}
+        return tuple(name for name in self.client_hosts if name not in tried_hosts)
+
+    def has_hosts_beside(self, client: str) -> bool:
+        """Whether a client is one of several hosts of the cluster."""
+        return client in self.client_hosts and len(self.client_hosts) > 1
 
     def is_host_gone(self, client: str, seen_at: datetime) -> bool:
         """Whether the context does not name a client, and nobody has looked at it for a day."""

@@ -19,7 +19,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.state.rules.observation import Memory, Method, Topic
 from hsmctl.status.rules.causes import with_parts
-from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach
+from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach, of_skipped_hosts
 from hsmctl.status.rules.cluster_findings import (
     continue_as_begun,
     of_hsms,
@@ -159,6 +159,8 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from _from(facts.expiries, StatusTopic.CERTIFICATE, "certificates", partial(of_certificates, facts.at))
     yield from paths
     yield from clients
+    explained_clients = troubled_clients | {problem.client for problem in stored}
+    yield from (problem for problem in of_skipped_hosts(facts) if problem.client not in explained_clients)
     yield from of_availability(facts)
     yield from _from(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(of_sessions, cluster))
     yield from of_capacity(facts)

@@ -17,6 +17,7 @@ from hsmctl.host.rules.user import Trouble
 from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
 from hsmctl.state.rules.observation import Method, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, Standing
+from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -315,5 +316,4 @@ def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
         problem = replace(problem, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN)
     if stored.subject.topic is not Topic.CLIENT:
         return problem
-    fix = Fix(command=Command("client check", stored.name, cluster=cluster_id))
-    return replace(problem, cause=Cause.CLIENT_SETUP, client=stored.name, fix=fix)
+    return replace(problem, cause=Cause.CLIENT_SETUP, client=stored.name, fix=check_fix(facts, stored.name))

@@ -99,6 +99,8 @@ class Coverage:
     not_checked: str | None
     skipped_hosts: tuple[str, ...]
     """A sentence about each client host that was tried in vain before `host`."""
+    skipped_host_steps: tuple[str, ...]
+    """What to do about those hosts, each step once."""
     as_users: tuple[str, ...]
     """The crypto users that listed keys."""
     key_scope: KeyScope | None
@@ -112,6 +114,7 @@ def coverage_document(result: EvidenceResult, aws_requests: int) -> Coverage:
     """The document of a cluster's evidence."""
     report = result.report
     evidence = report.evidence
+    skipped_hosts = evidence.skipped_hosts if evidence.host else ()
     return Coverage(
         cluster_id=evidence.cluster_id,
         verdict=report.verdict,
@@ -130,7 +133,8 @@ def coverage_document(result: EvidenceResult, aws_requests: int) -> Coverage:
         says=report.headline,
         checked=report.checked,
         not_checked=report.not_checked or None,
-        skipped_hosts=tuple(host.says for host in evidence.skipped_hosts if evidence.host),
+        skipped_hosts=tuple(host.says for host in skipped_hosts),
+        skipped_host_steps=tuple(dict.fromkeys(host.fix for host in skipped_hosts)),
         as_users=evidence.as_users,
         key_scope=evidence.key_scope,
         compared=report.compared,
@@ -173,6 +177,7 @@ def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
         yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {coverage.not_checked or ''}".strip()
     yield from problem_lines(_problems(coverage, page))
     yield from (f"{Mark.ATTENTION.glyph} Skipped a client host: {says}" for says in coverage.skipped_hosts)
+    yield from ("  next: " + step for step in coverage.skipped_host_steps)
     if coverage.verdict != SyncVerdict.NO_DIFFERENCE_SEEN:
         yield ""
         yield f"{coverage.verdict.capitalize()}. {coverage.checked}"

@@ -300,6 +300,8 @@ class ClusterEvidence:
     series: Mapping[str, Samples] = field(default_factory=dict)
     """All values that were read, by metric."""
     host: str = ""
+    has_other_hosts: bool = False
+    """Whether the cluster has more than one client host."""
     skipped_hosts: tuple[SkippedHost, ...] = ()
     """Those that were tried before `host`; all of them if none could be used."""
     asked_wrong_host: bool = False

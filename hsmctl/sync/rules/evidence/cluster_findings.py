@@ -13,6 +13,7 @@ from hsmctl.cluster.rules.client_addresses import address_problems
 from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumValues, approvers, disputed, largest
+from hsmctl.host.rules.serving import configure_command
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -102,7 +103,7 @@ def _connection_repair(evidence: ClusterEvidence) -> str:
     if evidence.connected is None or evidence.connected >= evidence.members - len(evidence.unhealthy):
         return ""
     if evidence.configured is not None and address_problems(evidence.host, evidence.hsms, evidence.configured):
-        return Command("client configure", evidence.host, cluster=evidence.cluster_id)
+        return configure_command(evidence.cluster_id, evidence.host, has_other_hosts=evidence.has_other_hosts)
     return Command("net probe", cluster=evidence.cluster_id, options={"--client": evidence.host})
 
 
