@@ -509,7 +509,9 @@ class Connection:
             planned_cluster = cluster_id or "no cluster"
             current_cluster = replica.cluster_id or "no cluster"
             why = f"the plan was made for {planned_cluster}, but it is now {current_cluster}"
-            raise Conflict(f"{name} now refers to a different token", why, Command("config show", cluster=None))
+            raise Conflict(
+                f"{name} now refers to a different cluster or token", why, Command("config show", cluster=None)
+            )
         return replace(replica, user=user)
 
     def stored_login(self, cluster: Cluster | str | None) -> Login | None:
@@ -584,7 +586,9 @@ class Connection:
         for replica in self.token_replicas():
             if replica.name == name:
                 return replica
-        raise Conflict(f"no token {name}", "it existed when the plan was made", Command("config show", cluster=None))
+        raise Conflict(
+            f"no cluster or token {name}", "it existed when the plan was made", Command("config show", cluster=None)
+        )
 
     def login(self, replica: Replica) -> Login:
         """The crypto user of a replica, its password read from where the context says."""

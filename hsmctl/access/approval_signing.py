@@ -34,7 +34,7 @@ class ApprovalSigner(Service):
         bundle = self.read(path)
         if bundle.expires_at <= self.clock.now():
             why = f"it expired at {bundle.expires_at:%H:%M:%S} UTC"
-            raise Conflict("the token of this bundle", why, f"ask {bundle.asked_by} for a new bundle")
+            raise Conflict("the quorum token of this bundle", why, f"ask {bundle.asked_by} for a new bundle")
         factor = self.use(Admins).signing_key(key)
         name = check_name(user)
         if not replaced:

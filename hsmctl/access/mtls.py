@@ -200,6 +200,7 @@ class MutualTls(AdminPlans):
             )
         says = f"deregister trust anchor {reference}"
         step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, ReferenceInputs(reference=reference))
+        step = replace(step, undone_by="mtls register")
         warnings = self._check_last_anchor(cluster) if len(references) == 1 else ()
         return self._plan(cluster, access, says, (step,), _EFFECTS, warnings)
 
@@ -241,6 +242,7 @@ class MutualTls(AdminPlans):
             step = access.step(AccessAction.SET_ENFORCEMENT, says, Effect.CHANGE, inputs)
             return self._plan(cluster, access, title, (step,), _EFFECTS)
         step = access.step(AccessAction.SET_ENFORCEMENT, "require a client certificate", Effect.DESTROY, inputs)
+        step = replace(step, undone_by="mtls release")
         interlocks = [self._interlock(key, cluster, access) for key in _INTERLOCKS]
         warnings = ("connections without a client certificate are dropped immediately",)
         plan = self._plan(cluster, access, title, (step,), _EFFECTS, warnings)

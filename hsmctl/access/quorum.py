@@ -153,7 +153,9 @@ class Quorums(AdminPlans):
         else:
             whose = access.admin
             inputs = TokenDeletionInputs(everybody="")
-        step = access.step(AccessAction.DELETE_TOKENS, f"delete the open tokens of {whose}", Effect.CHANGE, inputs)
+        step = access.step(
+            AccessAction.DELETE_TOKENS, f"delete the open quorum tokens of {whose}", Effect.CHANGE, inputs
+        )
         return self._plan(cluster, access, f"delete the quorum tokens of {whose}", (step,), ChangeEffects())
 
     def _register(self, step: Step, _: StepResults) -> Wait[StepResults]:

@@ -141,7 +141,7 @@ class Module:
             left |= {handle for handle, key in keys.items() if key}
             yield [key for key in keys.values() if key]
         if len(left) < len(handles) and not (left and left <= {*self.find(session)}):
-            raise Refused("", "the token lost its objects while they were being listed")
+            raise Refused("", "the objects vanished while they were being listed")
 
     def find(self, session: ModuleSession) -> list[int]:
         """The handles of all token objects."""

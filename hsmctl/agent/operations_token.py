@@ -97,7 +97,7 @@ def open_session(module: Module, session: ModuleSession) -> Iterator[pkcs11.Sess
     except StopIteration:
         raise Refused("CKR_TOKEN_NOT_PRESENT", f"the token in slot {session.slot_id} is gone") from None
     except PKCS11Error as error:
-        raise Refused(ckr_of(error), "the token refused") from error
+        raise Refused(ckr_of(error), "the library refused") from error
 
 
 def template(raw: Mapping[str, Any]) -> Template:

@@ -336,7 +336,7 @@ class Assumptions:
             fix = "say where it is stored: " + set_token(replica.name, password=PASSWORD_SOURCE)
             if replica.is_implied:
                 fix = stored_login_hint(has_user=True)
-            return _not_tested("the token's password is not stored", fix)
+            return _not_tested("the crypto user's password is not stored", fix)
         if self._login_failed:
             return _not_tested("the login failed; see cli-keys")
         try:
@@ -346,7 +346,7 @@ class Assumptions:
                 raise
             return _not_tested(str(error), error.hint)  # a client host need not have the library
         if not facts.is_cloudhsm:
-            return _not_tested("the token's library is not CloudHSM's")
+            return _not_tested("the PKCS#11 library is not CloudHSM's")
         self._library = facts
         missing = [name for name in _MECHANISMS if not facts.offers(name)]
         says = (

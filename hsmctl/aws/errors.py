@@ -170,7 +170,7 @@ def _missing_crt() -> UsageError:
 def _iam_hint(action: str) -> str:
     from hsmctl.aws.iam_policy import roles_allowing
 
-    roles = [role.value for role in roles_allowing(action)] or [Blank("ROLE")]
+    roles = [role.value for role in roles_allowing(action)] or [Blank("POLICY")]
     policies = joined(" or ", (Command("iam policy", role, cluster=None) for role in roles))
     return f"allow {action} in IAM, or ask the account's administrator to; for the whole policy: " + policies
 

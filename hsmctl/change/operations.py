@@ -79,7 +79,7 @@ class Operations:
             operation = playbook.resumable(self.open_one(operation_id))
             if operation.destructive and not confirmed:
                 hint = f"--confirm {shell_word(operation.confirmation)}"
-                raise UsageError(operation_id, "an unfinished step cannot be undone and must be confirmed again", hint)
+                raise UsageError(operation_id, "an unfinished step is destructive and must be confirmed again", hint)
             playbook.resuming(operation)
             self._record(operation, "operation-resumed", caller=caller.arn, break_glass=break_glass)
             yield from self._running(playbook.upgraded(self.open_one(operation_id)), playbook).events()

@@ -25,7 +25,7 @@ from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
-from hsmctl.change.rules.plan import Effect, Plan, confirms, finality
+from hsmctl.change.rules.plan import Plan, confirmation_reason, confirms
 from hsmctl.change.rules.plan_summary import is_summarized, summarized
 from hsmctl.cli.change_view import CHANGE, CompletedChange, change_document, plan_document, plan_lines, plan_view
 from hsmctl.cli.output import Format
@@ -153,10 +153,8 @@ def run_change(
 
     check_preconditions(shown)
     if plan.destructive:
-        undo_days = min(step.undo_days for step in plan.steps if step.effect is Effect.DESTROY)
-        confirm(
-            clipped(plan.title), plan.confirmation, options.confirm, f"it {finality(undo_days)}", plan.confirming_ids
-        )
+        why = confirmation_reason(plan.steps)
+        confirm(clipped(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
     elif plan.confirmed_by:
         confirm(clipped(plan.title), plan.confirmation, options.confirm, "it changes the cluster")
     events = connection.operations.apply(plan, session.playbook(connection, plan.noun))

@@ -41,7 +41,7 @@ class StepRow:
     action: str
     says: str
     effect: str
-    """wait, change, or destroy, which cannot be undone."""
+    """wait, change, or destroy, which must be confirmed."""
     states: tuple[str, ...]
     """The cluster states in which it can start."""
     permissions: tuple[str, ...]
@@ -50,6 +50,8 @@ class StepRow:
     """The preconditions of this step, in addition to those of the plan."""
     undo_days: int = 0
     """For a step that destroys: the days after which it cannot be undone; 0 if that is at once."""
+    undone_by: str | None = None
+    """For a step that destroys: the command that undoes it, if there is one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,6 +136,7 @@ def step_document(number: int, step: Step) -> StepRow:
         usual_seconds=usual_seconds,
         preconditions=tuple(map(_precondition, step.preconditions)),
         undo_days=step.undo_days,
+        undone_by=step.undone_by or None,
     )
 
 
@@ -169,7 +172,7 @@ def _step_line(step: StepRow) -> str:
     if step.usual_seconds:
         text += f" (usually {lasting(timedelta(seconds=step.usual_seconds))})"
     if step.effect == Effect.DESTROY:
-        return f"{Mark.ATTENTION.glyph} {text} ({finality(step.undo_days)})"
+        return f"{Mark.ATTENTION.glyph} {text} ({finality(step.undo_days, step.undone_by)})"
     return f"  {text}"
 
 

@@ -187,5 +187,5 @@ crypto_user_option = click.option(
     cls=Rare,
     metavar="NAME",
     callback=_user_name,
-    help="Crypto user of the cluster to log in as. Default: the context's, or the token's.",
+    help="Crypto user of the cluster to log in as. Default: the configured one.",
 )

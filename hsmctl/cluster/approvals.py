@@ -105,7 +105,7 @@ class Approvals(Service):
             signed = yield from self._wait_for_signatures(request.path, bundle)
             if len(signed.signers) >= needed:
                 return signed.token
-            yield f"the token expired with {len(signed.signers)} of {needed} signatures; sign the new one"
+            yield f"the quorum token expired with {len(signed.signers)} of {needed} signatures; sign the new one"
             if request.key_reference:
                 self.clock.sleep(_MARGIN.total_seconds())  # a key's token cannot be deleted, so it must expire
         raise Unreachable(
@@ -168,7 +168,7 @@ def _new_token(session: CliSession, request: ApprovalRequest) -> Approval:
             fix = "wait until it expires, or delete it: " + Command(
                 "quorum delete", cluster=SAME_CLUSTER, options={"--everybody": True}
             )
-            why = f"{', '.join(others)} already requested approval, and only one token can be open per service"
+            why = f"{', '.join(others)} already requested approval, and only one quorum token can be open per service"
             raise Conflict(request.says, why, fix) from None
         if tokens is not None:
             raise

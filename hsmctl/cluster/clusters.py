@@ -177,10 +177,12 @@ class Clusters(Service):
         if days not in RETENTION_DAYS:
             raise UsageError(f"{days} days", "the backup retention must be 7 to 379 days", "--retention 90")
         effect = Effect.CHANGE
+        undo_days = 0
         warnings: tuple[str, ...] = ()
         if cluster.backup_retention_days is not None and days < cluster.backup_retention_days:
             # Backups that the shorter retention deletes can be restored for 7 days only.
             effect = Effect.DESTROY
+            undo_days = 7
             warnings = (
                 "older backups will be deleted; to keep some of them, run "
                 + Command("backup retain", Blank("BACKUP"), cluster=None)
@@ -190,6 +192,7 @@ class Clusters(Service):
             action=ClusterAction.MODIFY_CLUSTER,
             says=f"set the backup retention to {days} days",
             effect=effect,
+            undo_days=undo_days,
             inputs=_Modification(days=days).stored(),
             permissions=("cloudhsm:ModifyCluster",),
         )
@@ -223,10 +226,12 @@ class Clusters(Service):
             fix=Command("cluster scale", cluster=name, options={"--to": str(MIGRATION_LIMIT)}),
         )
         verb = "roll back"
+        migrate = _migrate_step(hsm_type, preconditions)
         plan_checks = [size_limit]
         warnings = list(_MIGRATION_WARNINGS)
         if not is_rollback:
             verb = "migrate"
+            migrate = replace(migrate, undo_days=1)
             reason = waivers.get(SafetyCheck.CLIENT_VERSIONS, "")
             plan_checks += (check.waived_by(reason) for check in self._client_versions(cluster, hsm_type))
             warnings.append(_SDK_WARNING)
@@ -234,7 +239,7 @@ class Clusters(Service):
             "cluster",
             f"{verb} {name} from {cluster.hsm_type} to {hsm_type}",
             cluster,
-            (_migrate_step(hsm_type, preconditions), _wait_migrated_step(hsm_type, len(existing_hsms(cluster)))),
+            (migrate, _wait_migrated_step(hsm_type, len(existing_hsms(cluster)))),
             tuple(plan_checks),
             warnings=tuple(warnings),
         )

@@ -55,7 +55,7 @@ _VALID_SECONDS = 10.0
 _ASK_SECONDS = 15.0
 """Time limit for asking which cluster an entry without `cluster` serves."""
 _NO_FILE = "run configure-pkcs11 there, or check config_folder of this client"
-_NO_LIBRARY = "install AWS's package cloudhsm-pkcs11 there, or correct the token's module"
+_NO_LIBRARY = "install AWS's package cloudhsm-pkcs11 there, or correct the setting module"
 
 
 class _OtherCluster(Unreachable):

@@ -122,7 +122,7 @@ class KeyPlanner:
             if integration.product in CERTIFIED and not key.certificate:
                 yield self._certify(integration, key)
             if integration.library is HsmLibrary.SUNPKCS11 and not self.options.certificates.csr_folder:
-                says = f"store the certificate of {key.label} on the token, replacing any with the same label and id"
+                says = f"store the certificate of {key.label} with the key, replacing any with the same label and id"
                 yield Step(action=IntegrationAction.STORE_CERTIFICATE, says=says, inputs=inputs)
 
     def _named(self, integration: Integration, name: str) -> ServiceKey:

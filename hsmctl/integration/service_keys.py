@@ -70,12 +70,12 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
     names = ", ".join(each.name for each in known)
     if not found:
         raise Conflict(
-            f"no token {token or f'for {cluster}'}",
+            f"no cluster or token {token or f'for {cluster}'}",
             f"the context has {names}",
             Command("token list", cluster=SAME_CLUSTER),
         )
     if len({each.cluster_id or each.name for each in found}) > 1:
-        raise UsageError("cannot choose a token", f"the context has several unrelated tokens: {names}", "--on NAME")
+        raise UsageError("cannot choose a cluster or token", f"the context has several: {names}", "--on NAME")
     return (found[0],)
 
 
@@ -93,7 +93,7 @@ def planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKe
     # Only plans of earlier versions have values; for later ones the operation knows what the token's name meant.
     other = one.variables and one.variables != configured_values(connection, one)
     if not one.cluster_id and (facts.label != one.token_label or other):
-        what = f"{one.token} is not the token for which the operation was planned"
+        what = f"{one.token} is not the cluster or token for which the operation was planned"
         raise Denied(what, "its label or environment differs", "resume it with the context that started it")
     return hsm
 

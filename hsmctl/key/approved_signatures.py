@@ -95,9 +95,7 @@ class ApprovedSignatures(Service):
             signature = session.sign(words, report.reference, signed_input, approval)
         warning = ""
         if not public_key:
-            warning = (
-                f"the signature was not verified, because the token does not show the public key of {key.identity}"
-            )
+            warning = f"the signature was not verified, because the public key of {key.identity} is not visible"
         elif not verified(public_key, signing, signed_input, signature):
             why = "its public key does not verify the signature that cloudhsm-cli returned"
             raise DeviceError(

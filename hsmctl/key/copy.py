@@ -167,7 +167,7 @@ class KeyCopy(Service):
             self._create_public(step, key)
             return {}
         original = yield from self._copy_secret(step, key)
-        yield "checking that both tokens hold the same key"
+        yield "checking that both sides hold the same key"
         comparison = self._compare(step, original)
         if comparison.same is not False:
             return _with_proof(results, original, comparison)
@@ -282,7 +282,7 @@ class KeyCopy(Service):
         except DeviceError as error:
             if not (restrictions := restrictions_of(original)):
                 raise
-            why = f"{error.why}; the copy must have {as_words(restrictions)}, which not every token supports"
+            why = f"{error.why}; the copy must have {as_words(restrictions)}, which the target may not support"
             raise DeviceError(error.what, why, error.hint, ckr=error.ckr) from error
         _check_copy(token, original, copy)
         return True
@@ -313,7 +313,7 @@ class KeyCopy(Service):
             for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
         )
         if ProofKind.DIGEST not in (source.kind, target.kind) or source.how != target.how:
-            why_not = source.reason or target.reason or "the tokens use different mechanisms"
+            why_not = source.reason or target.reason or "source and target use different mechanisms"
             return _Comparison(same=None, why_not=why_not)
         return _Comparison(same=source.value == target.value)
 
@@ -355,7 +355,7 @@ def _template(token: Token, original: Key) -> dict[str, Value]:
 def _check_copy(token: Token, original: Key, copy: Key, *, delete: bool = True) -> None:
     """Check that a copy has the length of its original, and no more rights; otherwise delete it."""
     if original.bits and copy.bits and original.bits != copy.bits:
-        why = f"the copy has {copy.bits} bits instead of {original.bits}, because this token pads unwrapped keys"
+        why = f"the copy has {copy.bits} bits instead of {original.bits}, because the target pads unwrapped keys"
         hint = "copy only keys whose length is a multiple of 8 bytes"
         raise rejected(token, copy, f"cannot copy {original.identity}", why, hint, delete=delete)
     narrowed(token, copy, _template(token, original), delete=delete)

@@ -102,7 +102,7 @@ def _exportable(replica: Replica, token: Token, name: KeyName) -> Key:
             "key wrap", name.text, cluster=SAME_CLUSTER, options={"--by": Blank("WRAPPING_KEY"), "--out": Blank("FILE")}
         )
         if "extractable" not in key.attributes:
-            hint = "this one is not extractable: use it on the token"
+            hint = "this one is not extractable: use it where it is"
         raise UsageError(f"cannot export {key.identity}", "secret keys can only be exported wrapped", hint)
     return key
 

@@ -126,7 +126,7 @@ class KeyImportExport(Service):
                 raise
             if not any("unwrap" in mechanism.uses for mechanism in token.objects.describe().mechanisms):
                 why = f"it rejects plaintext keys ({error.why}) and has no unwrap mechanism"
-                fix = "import it with the token's own tool, or create a new key: " + Command(
+                fix = "import it with the vendor's own tool, or create a new key: " + Command(
                     "key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}
                 )
                 raise DeviceError(f"{replica.name} cannot import the key", why, fix, ckr=error.ckr) from error

@@ -162,7 +162,7 @@ def named_alike(token: Token, key: Key) -> list[Key]:
 
 
 def _missing(key: Key) -> Conflict:
-    why = "the private key does not expose it, and the token has no matching public key or certificate"
+    why = "the private key does not expose it, and there is no matching public key or certificate"
     hint = Command(
         "key import",
         Blank("PUBLIC_KEY_FILE"),

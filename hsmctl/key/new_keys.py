@@ -34,7 +34,7 @@ def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bo
             key = token.objects.change(key, {name: value})
     if excess := excess_rights(key, wanted):
         what = f"{key.identity.object_class} {key.identity} has more permissions than requested"
-        raise rejected(token, key, what, f"the token does not apply {as_words(excess)}", delete=delete)
+        raise rejected(token, key, what, f"the PKCS#11 library does not apply {as_words(excess)}", delete=delete)
     return key
 
 
@@ -49,7 +49,7 @@ def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete
                 raise
             undeleted = [other for other in narrowed_keys if other is not key and not _deleted(token, other)]
             if undeleted:
-                why = f"{error.why}; the {undeleted[0].identity.object_class} of the pair is still on the token"
+                why = f"{error.why}; the {undeleted[0].identity.object_class} of the pair still exists"
                 raise Conflict(error.what, why, _REMOVE) from error
             raise
     return tuple(narrowed_keys)
@@ -58,8 +58,8 @@ def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete
 def rejected(token: Token, key: Key, what: str, why: str, hint: str = "", *, delete: bool = True) -> Conflict:
     """Delete a new object that is not as it should be; return the error, which says whether it is gone."""
     if delete and _deleted(token, key):
-        return Conflict(what, f"{why}; the new object was deleted", hint or "use another token")
-    return Conflict(what, f"{why}; the object is still on the token", _REMOVE)
+        return Conflict(what, f"{why}; the new object was deleted", hint or "use another cluster or token")
+    return Conflict(what, f"{why}; the object still exists", _REMOVE)
 
 
 def _deleted(token: Token, key: Key) -> bool:

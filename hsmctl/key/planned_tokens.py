@@ -85,7 +85,7 @@ class PlannedTokens(Service):
                 current = identity(replica, token)
                 if current != planned:
                     why = f"the plan was made for {planned}, but it is now {current}"
-                    raise Conflict(f"{replica.name} now refers to a different token", why, _FIX)
+                    raise Conflict(f"{replica.name} now refers to a different cluster or token", why, _FIX)
             yield replica, token
 
     def opened_for(self, step: Step, results: StepResults) -> AbstractContextManager[tuple[Replica, Token]]:

@@ -82,7 +82,7 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
     if ckr == "CKR_KEY_TYPE_INCONSISTENT" and not token.objects.describe().offers(mechanism.name):
         ckr = "CKR_MECHANISM_INVALID"  # NSS's return value for wrapping with a mechanism that it does not have
     if ckr == "CKR_MECHANISM_INVALID" and use.endswith("wrap") and mechanism.name.endswith(_RARE_WRAPS):
-        return f"the token does not {use} keys with {mechanism.name}", "--algorithm aes-kwp, with an AES key"
+        return f"{mechanism.name} cannot {use} keys here", "--algorithm aes-kwp, with an AES key"
     if ckr in _PARAMETERS:
         return _refused_parameters(token.objects.describe(), use, mechanism)
     if (mechanism.name, ckr) == ("RSA_PKCS", "CKR_ENCRYPTED_DATA_INVALID") and token.objects.describe().is_cloudhsm:
@@ -92,7 +92,7 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
         return wrong_input(mechanism)
     if ckr == "CKR_KEY_SIZE_RANGE" and mechanism.name.endswith("HMAC"):
         return (
-            f"the token does not support {key.bits}-bit keys for {mechanism.name}",
+            f"{key.bits}-bit keys are not supported for {mechanism.name}",
             "use a key as long as the digest of --hash",
         )
     return None
@@ -119,13 +119,13 @@ def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _C
     other_mask = mechanism.mgf not in ("", mechanism.hash)
     local_padding = "; or keep the options and add --local-padding" if use.endswith("crypt") else ""
     if not facts.offers(name) and not facts.offers(f"CLOUDHSM_{name}"):
-        return f"the token does not support the mechanism {name}", "list the supported mechanisms: " + Command(
+        return f"the mechanism {name} is not supported", "list the supported mechanisms: " + Command(
             "token show", cluster=SAME_CLUSTER
         )
     if name in _OAEP and facts.is_softhsm:
         return "SoftHSM supports OAEP only with sha1 and without a label", f"--hash sha1{local_padding}"
     if other_mask:
-        return "the token needs the same hash for the mask (MGF1)", f"omit --mgf-hash{local_padding}"
+        return "the mask (MGF1) must use the same hash", f"omit --mgf-hash{local_padding}"
     if mechanism.label and facts.is_cloudhsm:
         return "CloudHSM supports OAEP only without a label", f"omit --oaep-label{local_padding}"
     if name in _OAEP:
@@ -133,12 +133,12 @@ def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _C
         if mechanism.label:
             parameters += " and a label"
         return (
-            f"the token does not support OAEP with {parameters}",
+            f"OAEP with {parameters} is not supported",
             Command("token doctor", cluster=SAME_CLUSTER) + f" shows which --hash works{local_padding}",
         )
     if name == "AES_GCM":
         parameters = f"an IV of {len(mechanism.iv) or 12} bytes with a tag of {mechanism.tag_bits} bits"
-        return f"the token does not support {parameters}", "the usual lengths are 12 bytes and 128 bits"
+        return f"{parameters} is not supported", "the usual lengths are 12 bytes and 128 bits"
     if facts.is_cloudhsm and use != "sign":
         return _cloudhsm_setting(name)
     return None

@@ -181,7 +181,7 @@ def single_input(token: Token, signing: Signing, data: bytes) -> bytes:
 def _whole_data(signing: Signing, parts: Iterable[bytes], most: int) -> bytes:
     data = at_most(parts, most)
     if len(data) > most:
-        why = f"{signing.algorithm} takes at most {most:,} bytes on this token"
+        why = f"{signing.algorithm} takes at most {most:,} bytes here"
         raise UsageError("the data is too long", why, "use the file's checksum instead: sha256sum FILE")
     return data
 

@@ -191,13 +191,13 @@ class KmsImport(Service):
         key_id = key_id_of(step, found)
         public = yield from self.use(KmsKeys).when_visible(self.use(AwsKmsKeys).public_key, step, found)
         if public.hex() != PublicKeyInputs.of(step.inputs).public:
-            why = "its public key differs from the one on the token with the same label and id"
+            why = "its public key differs from the one in the source with the same label and id"
             raise OperationFailed(
                 f"KMS key {key_id}",
                 why,
                 Command("kms key disable", key_id, cluster=None) + "; " + Command("key lint", cluster=SAME_CLUSTER),
             )
-        return {"public_key": "the same in KMS and on the token"}
+        return {"public_key": "the same in KMS and in the source"}
 
 
 def _import_steps(source: ImportSource, expires: datetime | None, key_id: str | None) -> tuple[Step, ...]:
@@ -246,6 +246,6 @@ def _unchanged(token: Token, shown: Key) -> Key:
             return key
     raise Conflict(
         str(shown.identity),
-        "the key on the token has changed since the plan was made",
+        "the source key has changed since the plan was made",
         Command("key list", cluster=SAME_CLUSTER),
     )

@@ -165,7 +165,7 @@ class KmsKeys(Service):
         )
         return self._plan(
             key,
-            replace(step, effect=Effect.DESTROY, preconditions=must),
+            replace(step, effect=Effect.DESTROY, preconditions=must, undo_days=days),
             "after that, the KMS key cannot be recovered, not even from a backup or a copy of the key material",
             "to cancel before then: " + Command("kms key undelete", key.name, cluster=None),
         )

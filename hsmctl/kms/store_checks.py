@@ -100,7 +100,9 @@ class StoreChecks(Service):
             what=f"KMS can use {store.cluster_id}",
             problem=f"KMS cannot use {store.cluster_id}",
             holds=False,
-            why=why if backup else f"{why}; this region has no READY backup of it, or only ones that failed a drill",
+            why=why
+            if backup
+            else f"{why}; this region has no READY backup of it, or only ones that failed a restore test",
             fix="ask the network's owner which private subnets in two AZs a new cluster can use, then: "
             + restore
             + "; "

@@ -116,7 +116,7 @@ def _index_of(state: ClientState, source: str) -> int:
     """Which configured cluster has the certificates for the temporary one: the source cluster, or the only one."""
     ids = [each.cluster_id for each in _configured(state)]
     if source not in ids and len(ids) != 1:
-        why = "a drill takes the customer CA and the client certificate from the configuration of cloudhsm-cli"
+        why = "a restore test takes the customer CA and the client certificate from the configuration of cloudhsm-cli"
         hint = Command("client configure", state.host, cluster=SAME_CLUSTER) + ", or choose another --client"
         raise Conflict(f"{source} is not configured on {state.host}", why, hint)
     if source in ids:

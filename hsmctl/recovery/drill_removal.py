@@ -106,7 +106,7 @@ class DrillRemoval(Service):
             raise Conflict(f"{cluster_id} is not deleted", f"its tag {TAG} is not {inputs.drill}", _KEEP)
         if len(cluster.subnets) != 1:
             raise Conflict(
-                f"{cluster_id} is not deleted", "it has several subnets, so it was not created by a drill", _KEEP
+                f"{cluster_id} is not deleted", "it has several subnets, so it was not created by a restore test", _KEEP
             )
         for precondition in self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={}):
             precondition.check()

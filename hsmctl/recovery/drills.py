@@ -68,7 +68,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 _COUNT_LIMIT = timedelta(minutes=10)
 """How long to wait for the first key count of a new HSM in CloudWatch."""
 _UNRESTORABLE = (
-    "the backup is damaged, or AWS could not create an HSM in this AZ; drill another backup to find out which"
+    "the backup is damaged, or AWS could not create an HSM in this AZ; test another backup to find out which"
 )
 
 
@@ -118,7 +118,7 @@ class Drills(Service):
         checks = (each for each in restore.preconditions if not each.waived)
         return replace(
             restore,
-            title=f"drill {backup.backup_id} of {source} in a temporary cluster",
+            title=f"restore test of {backup.backup_id} of {source} in a temporary cluster",
             noun=NOUN,
             subject=f"drill-{source}",
             steps=inputs.added_to(steps),
@@ -131,13 +131,13 @@ class Drills(Service):
         """Delete this temporary cluster, or the only one, and its backups."""
         left = self._leftover(cluster_id)
         if left.resume:
-            raise Conflict(left.cluster_id, "its drill is still open", left.resume)
+            raise Conflict(left.cluster_id, "its restore test is still open", left.resume)
         known = left.operation.plan.steps if left.operation else ()
         steps = (*REMOVAL, *(step for step in known if step.action == DrillAction.UNCONFIGURE_CLIENT))
         inputs = DrillInputs(drill=left.drill, source=left.source, backup=left.backup, region=self.plane.region)
         steps = replace(inputs, temporary_cluster=left.cluster_id).added_to(steps)
-        warnings = () if known else ("its drill is not in the journal; another machine may still be running it",)
-        title = f"delete {left.cluster_id}, the temporary cluster of a drill"
+        warnings = () if known else ("its restore test is not in the journal; another machine may still be running it",)
+        title = f"delete {left.cluster_id}, the temporary cluster of a restore test"
         return self.connection.plan(NOUN, title, None, steps, subject=left.cluster_id, warnings=warnings)
 
     def _leftover(self, cluster_id: str | None) -> DrillLeftover:
@@ -146,7 +146,9 @@ class Drills(Service):
         chosen = [each for each in every if cluster_id in (None, each.cluster_id)]
         if not every:
             raise Conflict(
-                "nothing to delete", f"no leftovers of a drill in {plane.region}", Command("cluster list", cluster=None)
+                "nothing to delete",
+                f"no leftovers of a restore test in {plane.region}",
+                Command("cluster list", cluster=None),
             )
         if len(chosen) != 1:
             names = ", ".join(each.cluster_id for each in every)
@@ -249,7 +251,9 @@ class Drills(Service):
         found = self._result_of(step)
         if found is None:
             raise OperationFailed(
-                "the drill has no result", "its record in the journal is damaged", Command("doctor", cluster=None)
+                "the restore test has no result",
+                "its record in the journal is damaged",
+                Command("doctor", cluster=None),
             )
         return found
 
@@ -337,7 +341,7 @@ def _is_signed(signed: VerifiedManifest) -> Precondition:
 
 
 def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -> Iterator[str]:
-    yield "if the drill is interrupted, the temporary cluster is billed until you resume the operation"
+    yield "if the restore test is interrupted, the temporary cluster is billed until you resume the operation"
     if manifest_at > backup_at:
         yield f"the backup of {instant(backup_at)} is older than the manifest: newer keys and users count as missing"
     if not client.own_file:
@@ -398,7 +402,7 @@ def _begun(step: Step, temporary: str, now: datetime) -> DrillResult:
         at=now,
         fix=Command("backup drill", cluster=None, options={"--backup": older})
         if older
-        else "repeat the drill after the next backup",
+        else "repeat the restore test after the next backup",
     )
 
 

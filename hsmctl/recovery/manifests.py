@@ -85,7 +85,7 @@ class Manifests(Service):
                 Command("recovery manifest", cluster=cluster_id, options={"--sign": Blank("KEY")})
                 + ", or give --manifest FILE"
             )
-            raise Conflict(f"no manifest of {cluster_id}", "a drill needs one to compare the backup with", hint)
+            raise Conflict(f"no manifest of {cluster_id}", "a restore test needs one to compare the backup with", hint)
         return kept[max((at for at in kept if at <= backup_at), default=min(kept))]
 
     def verified(self, file: Path, signer: Path | None) -> VerifiedManifest:

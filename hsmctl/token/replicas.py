@@ -135,7 +135,7 @@ def no_token_error(context: Context, cluster_id: str | None, missing: MissingSet
 def no_entry(cluster_id: str) -> MissingSetting:
     """What a comparison of tokens lacks, which reads only those with an entry."""
     add = set_token(NAME, module=FILE, host=HOST, cluster=cluster_id, user=USER, password=PASSWORD_SOURCE)
-    return MissingSetting("this check needs an entry for its token", "add it: " + add)
+    return MissingSetting("this check needs an entry for its PKCS#11 library", "add it: " + add)
 
 
 def _address(entry: TokenEntry) -> str:

@@ -277,7 +277,7 @@ def _authorities(context: Context, tokens: Sequence[Pick]) -> tuple[Pick, ...]:
     if context.conveniences.own_secrets:
         picks.insert(0, Pick("lab", "The lab's"))
     elif tokens:
-        picks.append(Pick("token", "On a token"))
+        picks.append(Pick("token", "In a cluster or token"))
     picks.append(Pick("offline", "Offline"))
     if not (context.customer_ca and context.customer_ca.exists()):
         picks.append(Pick("new", "Create one"))
@@ -301,7 +301,7 @@ def _ca_fields(situation: Situation, authorities: Sequence[Pick], values: FieldV
     yield replace(form["ca_token"], picks=tokens, required=True, rare=False, hidden=chosen != "token")
     key = replace(form["ca_key"], kind=FieldKind.FILE, required=True, hidden=chosen not in ("files", "token"))
     if chosen == "token":
-        yield replace(key, kind=FieldKind.TEXT, help="Label or URI of the CA's key on the token.")
+        yield replace(key, kind=FieldKind.TEXT, help="Label or URI of the CA's key there.")
     else:
         yield replace(key, help="The CA's encrypted private key (PEM).")
     yield replace(form["ca_cert"], suggested=certificate, required=chosen == "files", hidden=key.hidden)

@@ -15,7 +15,7 @@ COMPARE = form_command(
 )
 RESET_LOGIN = form_command("reset_login", "clear hsmctl's failed-login guard", "login", "reset", changes=False)
 FAILED_LOGINS = report_command("failed_logins", "list the users whose password was refused", "login", "status")
-MECHANISMS = report_command("mechanisms", "list the mechanisms of the token", "token", "show")
+MECHANISMS = report_command("mechanisms", "list the mechanisms of the cluster or token", "token", "show")
 TEST_TOKEN = form_command(
     "test_token",
     "test which mechanisms work, with session keys",

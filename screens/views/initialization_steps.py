@@ -65,7 +65,7 @@ TEXTS: Mapping[Stage, StepText] = {
     Stage.SIGN: StepText(
         "Sign certificate",
         "with your CA",
-        "Sign the CSR with a key file, a key on a token, a new CA or an offline CA. The CA's key is never stored.",
+        "Sign the CSR with a key file, a PKCS#11 key, a new CA or an offline CA. The CA's key is never stored.",
         ("sign",),
     ),
     Stage.CLIENT: StepText(

@@ -86,7 +86,7 @@ KEYS = (
     EXPORT,
     _form("wrap", "export this key, encrypted (wrapped) with another key"),
     _form("unwrap", "import a wrapped key"),
-    _form("copy", "copy the marked keys, or this one, to another token")._replace(name="copy_keys"),
+    _form("copy", "copy the marked keys, or this one, to another cluster or token")._replace(name="copy_keys"),
     SIGN,
     VERIFY,
     _form("mac", "compute the MAC of a file with this key", changes=False, label="compute MAC"),
@@ -104,7 +104,7 @@ KEYS = (
     DISABLE,
     _form("enable", "enable the marked keys, or this one"),
     DELETE,
-    form_command("import_certificate", "store a certificate on the token", "key", "cert", "import"),
+    form_command("import_certificate", "store a certificate in the cluster or token", "key", "cert", "import"),
     form_command(
         "export_certificate", "write the certificate of this key to a file", "key", "cert", "export", changes=False
     ),

@@ -51,7 +51,8 @@ def step_lines(
         elif is_final((number, step), done) and summed_up:
             spans = (f"{number:>2} {Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)
         elif is_final((number, step), done):
-            spans = (f"{number:>2} ", TextRole.BAD), (f"{text}. This {finality(step.undo_days)}.", TextRole.BAD)
+            text += f". This {finality(step.undo_days, step.undone_by)}."
+            spans = (f"{number:>2} ", TextRole.BAD), (text, TextRole.BAD)
         else:
             spans = (f"{number:>2} ", TextRole.HEADING), (text, TextRole.PLAIN)
         if note:
@@ -65,7 +66,7 @@ def step_lines(
 def final_lines(steps: Iterable[Numbered], width: int) -> Iterator[Spans]:
     """Remind of steps that cannot be undone, whose places in the list may be out of sight."""
     for number, step in steps:
-        text = f"Step {number} {finality(step.undo_days)}: {step.says}"
+        text = f"Step {number} {finality(step.undo_days, step.undone_by)}: {step.says}"
         yield from wrap_spans(((f"{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)), width)
 
 

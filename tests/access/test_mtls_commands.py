@@ -42,6 +42,21 @@ def enforce(world: World, folder: Path, *more: str) -> Ran:
     return hsmctl(world, "mtls", "enforce", "--confirm", END, *more, folder=folder)
 
 
+def test_the_plan_of_enforcing_names_the_way_back_and_is_confirmed(tmp_path: Path) -> None:
+    ran = hsmctl(ready(), "mtls", "enforce", *WAIVED, folder=tmp_path)
+
+    assert ran.code == ExitCode.USAGE
+    assert "require a client certificate (can be undone only with mtls release)" in ran.err
+    assert "cannot be undone" not in ran.err
+
+
+def test_the_plan_of_enforcing_says_in_words_what_was_not_checked(tmp_path: Path) -> None:
+    ran = hsmctl(ready(), "mtls", "enforce", "--dry-run", folder=tmp_path)
+
+    assert "not authorized (ec2:DescribeNetworkInterfaces), and 2 more could not be checked" in ran.out
+    assert "PERMISSION_GAP" not in ran.out
+
+
 def test_an_anchor_is_registered_on_every_hsm_and_mended_where_it_is_missing(anchor: Path, tmp_path: Path) -> None:
     world = World()
     assert hsmctl(world, "mtls", "register", str(anchor), folder=tmp_path).code == ExitCode.OK

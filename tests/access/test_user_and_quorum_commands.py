@@ -294,7 +294,7 @@ def test_a_user_is_made_with_two_signatures_after_a_token_that_nobody_signed(key
     assert create(world, tmp_path).code == ExitCode.CONFLICT  # no bundle file is given
     ran = create(world, tmp_path, "--bundle", str(bundle))
     assert ran.code == ExitCode.OK
-    assert "the token expired with 0 of 2 signatures; sign the new one" in ran.err
+    assert "the quorum token expired with 0 of 2 signatures; sign the new one" in ran.err
     assert held(world, "alice") == list(HSMS)
 
 
@@ -304,7 +304,7 @@ def test_a_bundle_is_signed_before_its_end_and_by_a_key_of_ones_own(key: Path, t
     create(world, tmp_path, "--bundle", str(bundle))  # nobody signs in an hour
     world.clock.sleep(5)
     late = hsmctl(world, "quorum", "sign", str(bundle), "--user", "bob", "--key", str(key), folder=tmp_path)
-    assert (late.code, "the token of this bundle: it expired" in late.err) == (ExitCode.CONFLICT, True)
+    assert (late.code, "the quorum token of this bundle: it expired" in late.err) == (ExitCode.CONFLICT, True)
     fresh = World()
     open_key = tmp_path / "open.pem"
     open_key.write_bytes(key.read_bytes())

@@ -15,7 +15,7 @@ from hsmctl.base.command import commands_in
         ("cloudhsm:DeleteHsm", ["scaler"]),
         ("kms:ConnectCustomKeyStore", ["kms"]),
         ("cloudhsm:DeleteCluster", ["drill", "break-glass"]),
-        ("secretsmanager:GetSecretValue", ["ROLE"]),
+        ("secretsmanager:GetSecretValue", ["POLICY"]),
     ],
 )
 def test_the_role_follows_from_the_action(action, roles):

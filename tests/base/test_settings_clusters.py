@@ -119,7 +119,7 @@ def test_the_crypto_user_never_gets_the_password_of_another_cluster_or_user(tabl
     [
         ('cluster.a.clients = ["app9"]', "no client is named 'app9'"),
         ('cluster.a.region = "x"', "unknown key"),
-        ('cluster = "cluster-a2b3c4d5e6f"', "not a table"),
+        ('cluster = "cluster-a2b3c4d5e6f"', "not a section"),
         ('cluster."".user = "x"', "no cluster ID or name"),
     ],
 )

@@ -219,7 +219,7 @@ def test_a_section_can_start_as_a_copy(tmp_path):
 
 
 def test_a_value_in_the_place_of_a_table_is_not_replaced(tmp_path):
-    with pytest.raises(UsageError, match="not a table"):
+    with pytest.raises(UsageError, match="not a section"):
         changed(tmp_path, '[context.a]\npasswords = "mine"\n', {"passwords.ann": "prompt"})
 
 

@@ -61,6 +61,25 @@ def test_help_ends_with_examples(command: tuple[str, ...]) -> None:
     assert all("hsmctl" in line for line in shown)
 
 
+PRIVATE_WORDS = re.compile(
+    r"\b(replicas?|(?<!backup )(?<!recovery )drills?|(cluster's|whole) table|table of (a|the) cluster"
+    r"|(on|from|to|by) (a|the) token(?! of the context)|token of (a|the) cluster|the token's(?! name)"
+    r"|policy of a role|(this|the other) roles?)\b",
+    re.IGNORECASE,
+)
+"""An HSM is no replica, a cluster is not "the token", its section no table, a restore test no drill."""
+
+
+def test_help_uses_the_words_of_an_aws_operator() -> None:
+    found = []
+    for path, command in everything():
+        for text in (command.help, *(getattr(parameter, "help", "") for parameter in command.params)):
+            prose = " ".join(re.sub(r"--[a-z-]+", "", text or "").split())
+            found += [f"{' '.join(path)}: {match[0]}" for match in PRIVATE_WORDS.finditer(prose)]
+
+    assert found == []
+
+
 @cache
 def posture_files() -> Path:
     """A folder with the snapshots and the signed reports that the examples of `posture` name."""

@@ -197,7 +197,7 @@ def test_a_failed_drill_counts_until_that_backup_or_a_newer_one_passes(tmp_path:
         drilled(connection, backup, verdict)
         assert service.check(clusters, timedelta(hours=26))[0].freshness is Freshness.DRILL_FAILED
     (status,) = connection.use(StatusChecks).look(StatusOptions())
-    assert [each.brief for each in status.problems if each.severity == "critical"] == ["drill failed"]
+    assert [each.brief for each in status.problems if each.severity == "critical"] == ["restore test failed"]
     assert status.facts.last_drill.backup_id == OLDER
     assert service.usable() == (older,)
     assert "failed" in service.plan_copy(newest, "eu-west-1").warnings[0]

@@ -118,7 +118,7 @@ def test_a_key_on_the_token_signs_and_openssl_verifies_it(world: CaWorld, label:
     tool(world.folder, "openssl", "verify", *how, "signed.pem")
     assert signed.signature_hash_algorithm is not None
     assert signed.signature_hash_algorithm.name == HASHES[label]
-    assert world.ceremonies.load(CLUSTER).signed_by == f"CA key {label} on token vault"
+    assert world.ceremonies.load(CLUSTER).signed_by == f"CA key {label} on vault"
     (used,) = world.signatures()
     assert used["token"] == "vault"
     assert f"object={label};type=private" in str(used["key"])
@@ -129,7 +129,7 @@ def test_a_whole_initialization_with_key_and_certificate_on_the_token(world: CaW
     world.recovery.admitted[CLUSTER] = ["10.0.0.0/16"]
     ran = world.works("cluster", "init", CLUSTER, *ca, "--confirm", CLUSTER[-6:])
 
-    assert "CA key pkcs11:object=p384 on token vault" in ran.err
+    assert "CA key pkcs11:object=p384 on vault" in ran.err
     assert world.plane.held[CLUSTER].state is ClusterState.INITIALIZED
     assert world.ceremonies.documents[CLUSTER, "anchor.pem"] == Path("p384.crt").read_text()
     assert len(world.signatures()) == 1
@@ -144,7 +144,7 @@ def refused(world: CaWorld, ran: Ran, code: ExitCode, says: str) -> None:
 
 def test_the_certificate_of_another_key_is_refused(world: CaWorld) -> None:
     world.verified()
-    refused(world, sign(world, "p384", "--ca-cert", "p256.crt"), ExitCode.CONFLICT, "not match the key on the token")
+    refused(world, sign(world, "p384", "--ca-cert", "p256.crt"), ExitCode.CONFLICT, "not match the CA's key")
 
 
 def test_a_trust_anchor_that_breaks_a_rule_is_refused_before_the_key_is_used(world: CaWorld) -> None:
@@ -198,7 +198,7 @@ def test_a_ca_in_one_file_signs_and_its_key_is_not_stored(world: CaWorld) -> Non
     ("key", "certificate", "says"),
     [
         ("nobody", "p384.crt", "no key nobody"),
-        ("p384", "p256.crt", "not match the key on the token"),
+        ("p384", "p256.crt", "not match the CA's key"),
         ("unwrapper", "p384.crt", "cannot sign"),
     ],
 )

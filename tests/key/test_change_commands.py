@@ -262,7 +262,7 @@ def uses(key: Key) -> set[str]:
     ("words", "why"),
     [
         (["stays", "--from", "alpha", "--to", "beta"], "it is not extractable"),
-        (["data", "--from", "alpha", "--to", "alpha"], "both names mean the same token"),
+        (["data", "--from", "alpha", "--to", "alpha"], "both names mean the same cluster or token"),
         (["data", "--from", "alpha", "--to", "gamma"], "no"),
     ],
 )

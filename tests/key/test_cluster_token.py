@@ -32,11 +32,11 @@ def world() -> World:
 @pytest.mark.parametrize(
     ("entries", "words", "token", "note"),
     [
-        ((), "", CLUSTER, f"Used the token of {CLUSTER}\n"),
-        ((), "--on pkcs11:token=hsm1", CLUSTER, f"Used the token of {CLUSTER}\n"),
+        ((), "", CLUSTER, f"Used {CLUSTER}\n"),
+        ((), "--on pkcs11:token=hsm1", CLUSTER, f"Used {CLUSTER}\n"),
         ((DEV,), "", "dev", "Used token dev, which belongs to no cluster\n"),
         ((DEV,), f"{CLUSTER} --on dev", "dev", "Used token dev, which belongs to no cluster\n"),
-        ((OTHER,), "", "other", f"Used token other of {OTHER.cluster}\n"),
+        ((OTHER,), "", "other", f"Used {OTHER.cluster} through other\n"),
         ((DEV, OTHER), CLUSTER, CLUSTER, ""),
         ((DEV,), f"--on {CLUSTER}", CLUSTER, ""),
         ((DEV,), f"--on pkcs11:token={CLUSTER}", CLUSTER, ""),

@@ -77,7 +77,7 @@ def test_a_key_that_is_not_known_to_be_the_copy_is_not_deleted() -> None:
     unknown = replace(OPEN, material=None)
     tokens = FixedTokens({"here": [WHOLE], "there": [unknown]})
     tokens.answers["there", "data"] = Proof(ProofKind.NONE, reason="it cannot answer")
-    with pytest.raises(Conflict, match="still on the token"):
+    with pytest.raises(Conflict, match="still exists"):
         looked_for(tokens)
     assert tokens.held["there"] == [unknown]
 

@@ -125,7 +125,7 @@ def test_unreported_attributes_are_unjudged_until_cloudhsm_cli_reports_them(
 ) -> None:
     quiet = replace(key, attributes=key.attributes - silent, unknown=frozenset(silent))
     names = ", ".join(sorted(name.replace("_", "-") for name in silent))
-    assert outcome(asked(quiet, rule)) == f"? the token does not report {names}"
+    assert outcome(asked(quiet, rule)) == f"? the PKCS#11 library does not report {names}"
     bad = rule not in ("KY-02", "KY-03")
     for value in (True, False):
         told = {name.replace("_", "-"): value for name in silent}
@@ -138,7 +138,7 @@ def test_unreported_attributes_are_unjudged_until_cloudhsm_cli_reports_them(
 @pytest.mark.parametrize(
     ("key", "why"),
     [
-        (replace(GOOD, bits=None), "? the token does not report its length"),
+        (replace(GOOD, bits=None), "? the PKCS#11 library does not report its length"),
         (replace(GOOD, key_type="EC"), "? its curve is unknown"),
         (replace(AES, key_type="0x80000001"), "? hsmctl does not know the key type 0x80000001"),
     ],

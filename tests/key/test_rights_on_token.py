@@ -149,7 +149,7 @@ def test_an_operation_resumes_only_on_its_token_and_takes_extra_rights_away(worl
         ran = world.run(*resume, context=replace(world.context, tokens=(alpha, changed)))
         assert (ran.code, "beta" in ran.err) == (ExitCode.CONFLICT, True), ran.err
     world.real.replace("beta", world.real["alpha"])
-    assert "beta now refers to a different token" in world.run(*resume).err
+    assert "beta now refers to a different cluster or token" in world.run(*resume).err
     world.real.replace("beta", real)
     assert world.run(*resume).code == 0
     assert rights(world, label) == OPEN_PAIR
@@ -159,7 +159,7 @@ def test_a_resumed_rotation_deletes_no_key_that_can_be_in_use(world):
     (_, resume), before = interrupted(world, ROTATE), {*world.real["beta"].inventory().keys}
     world.real.replace("beta", widening(world.real["beta"], fixed=True))
     ran = world.run(*resume)
-    assert (ran.code, "is still on the token" in ran.err) == (ExitCode.CONFLICT, True)
+    assert (ran.code, "still exists" in ran.err) == (ExitCode.CONFLICT, True)
     assert {*world.real["beta"].inventory().keys} == before
 
 
@@ -175,7 +175,8 @@ def test_a_deletion_is_not_taken_as_done_on_another_token(world):
     (operation,) = world.run("operation", "list", "-o", "name").out.split()
     world.real.replace("beta", world.real["alpha"])
     assert (
-        "beta now refers to a different token" in world.run("operation", "resume", operation, "--confirm", "beta").err
+        "beta now refers to a different cluster or token"
+        in world.run("operation", "resume", operation, "--confirm", "beta").err
     )
 
 

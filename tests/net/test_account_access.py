@@ -61,7 +61,7 @@ def test_the_hint_is_a_setting_that_gives_access(tmp_path):
         (f'{OTHER} = {{ role = "r", profile = "p" }}', "either profile or role"),
         (f'{OTHER} = {{ profile = "p", external_id = "x" }}', "external_id is for role"),
         (f'{OTHER} = {{ role = "arn:aws:iam::{THIRD}:role/r" }}', "in this account"),
-        (f'{OTHER} = "reader"', "not a table"),
+        (f'{OTHER} = "reader"', "not a section"),
         ('"*" = { profile = "p" }', "belongs to one account"),
         (f'"*" = {{ role = "arn:aws:iam::{THIRD}:role/r" }}', "belongs to one account"),
     ],

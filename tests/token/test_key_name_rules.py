@@ -122,7 +122,9 @@ def test_attributes_of_the_other_half_are_refused_for_an_import() -> None:
 def test_ignored_attributes_and_readable_values_give_a_warning() -> None:
     pair = key(PRIVATE), key(PUBLIC)
     assert [*attribute_warnings({"extractable": False, "public.verify": False}, pair)] == []
-    assert [*attribute_warnings({"public.verify": True}, pair)] == ["tls: the token did not apply verify=true"]
+    assert [*attribute_warnings({"public.verify": True}, pair)] == [
+        "tls: the PKCS#11 library did not apply verify=true"
+    ]
     (said,) = attribute_warnings({"sensitive": False}, pair)
     assert "read its value" in said
 

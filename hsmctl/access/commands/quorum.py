@@ -26,7 +26,7 @@ from hsmctl.host.rules.quorum import ApprovalBundle, QuorumToken, QuorumTopic, a
 from hsmctl.host.rules.user import HsmUser, check_name
 from hsmctl.token.rules.pkcs11_uri import SCHEME
 
-KEY = "Private RSA-2048 key: a PEM file, or the pkcs11: URI of a key on a token of the context."
+KEY = "Private RSA-2048 key: a PEM file, or the pkcs11: URI of a key in a cluster or token of the context."
 client_option = click.option(
     "--client",
     type=Completed("client"),
@@ -99,7 +99,7 @@ class SignedBundle:
 @client_option
 @time_limited("60s")
 def status(session: Session, cluster: str | None, client: str | None) -> int:
-    """Show the approvals needed for each service, the approvers and the open tokens, without a login.
+    """Show the approvals needed for each service, the approvers and open quorum tokens. Needs no login.
 
     Exit 1 if fewer than M + 1 approvers are registered, because then the loss of one blocks every change, or if the
     HSMs disagree about a value.
@@ -179,8 +179,8 @@ def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) 
 def list_tokens(session: Session, cluster: str | None, client: str | None) -> int:
     """List the open quorum tokens, if the client host shows them without a login.
 
-    A token is valid only in the session that created it. So a command that needs approval creates its own token with
-    --bundle FILE, waits for the signatures and continues in the same session.
+    A quorum token is valid only in the session that created it. So a command that needs approval creates its own
+    with --bundle FILE, waits for the signatures and continues in the same session.
     """
     connection = session.connection
     state = connection.use(Quorums).state(connection.account.only(cluster), client)
@@ -193,7 +193,7 @@ def list_tokens(session: Session, cluster: str | None, client: str | None) -> in
 
 
 @verb("delete", "hsmctl -c prod quorum delete", "hsmctl -c prod quorum delete --everybody", rare=True)
-@click.option("--everybody", is_flag=True, help="Delete the tokens of all users, not only your own.")
+@click.option("--everybody", is_flag=True, help="Delete the quorum tokens of all users, not only your own.")
 @through(approved=False)
 @changes
 def delete_tokens(session: Session, reach: AdminOptions, options: ChangeOptions, *, everybody: bool) -> int:

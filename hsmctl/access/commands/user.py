@@ -179,7 +179,7 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
 @through()
 @changes
 def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Enable MFA for a user. The key signs one token for each HSM, now and at every login."""
+    """Enable MFA for a user. The key signs one MFA token for each HSM, now and at every login."""
     return run_change(session, options, lambda: _users(session).plan_enrol(*reach.resolve(session), name, key))
 
 

@@ -89,7 +89,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     cloudhsm-cli and the PKCS#11 library. It only reads, uses no key, and logs in only with a stored password.
     Exit code 1: something is broken, a stored password cannot be read, or an assumption is wrong.
 
-    To check the configuration file in detail use `config check`, to test a token's mechanisms `token doctor`.
+    To check the configuration file in detail use `config check`, to test PKCS#11 mechanisms `token doctor`.
     """
     if repair:
         _repair(session)

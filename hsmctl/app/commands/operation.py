@@ -14,6 +14,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clipped, instant
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
+from hsmctl.change.rules.plan import confirmation_reason
 from hsmctl.cli.change import ChangeOptions, begin, changes, completed, confirm, run_with_progress, settle_settings
 from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, plan_document, step_document
 from hsmctl.cli.parameters import Completed
@@ -111,7 +112,8 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     for line in _step_lines(session.out.runnable(_shown(found, None))):
         session.out.say(line)
     if found.destructive:
-        confirm(found.plan.title, found.confirmation, options.confirm, ids=found.plan.confirming_ids)
+        why = confirmation_reason(record.step for record in found.left)
+        confirm(found.plan.title, found.confirmation, options.confirm, why, found.plan.confirming_ids)
     finished = run_with_progress(session, connection.operations.resume(found.operation_id, playbook, confirmed=True))
     warnings = settle_settings(session, found.plan, save=False)
     return session.show(CHANGE, completed(session, finished, found.plan), region=found.plan.region, warnings=warnings)

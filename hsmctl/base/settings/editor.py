@@ -266,7 +266,7 @@ class ConfigFile:
             kind = list if isinstance(inner, int) else dict
             parent = parent[part] if isinstance(part, int) else parent.setdefault(part, kind())
             if not isinstance(parent, kind):
-                why = f"not a {'list' if kind is list else 'table'}"
+                why = f"not a {'list' if kind is list else 'section'}"
                 raise UsageError(f"{self.path}: {dotted(path[:depth])}", why, "hsmctl config check")
         return parent
 

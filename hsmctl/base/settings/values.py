@@ -77,7 +77,7 @@ def nearest(word: str, known: Iterable[str]) -> str:
 def table(raw: object, what: str, _: Path) -> dict[str, object]:
     """The value, if it is a table."""
     if not isinstance(raw, dict):
-        raise UsageError(what, "not a table", _example(what))
+        raise UsageError(what, "not a section", _example(what))
     return raw
 
 
@@ -123,12 +123,12 @@ def _cluster_tables(raw: object, what: str, path: Path) -> Mapping[str, ClusterE
     from hsmctl.base.settings.entries import ClusterEntry
 
     if isinstance(raw, str | list):
-        raise UsageError(what, "not a table", "did you mean clusters?")
+        raise UsageError(what, "not a section", "did you mean clusters?")
     entries = {}
     for key, entry in table(raw, what, path).items():
         where = f"{what}.{key}"
         if not key:
-            raise UsageError(what, "a table has no cluster ID or name", _example(what))
+            raise UsageError(what, "a section has no cluster ID or name", _example(what))
         entries[key] = ClusterEntry(**_values(table(entry, where, path), CLUSTER_KEYS, where, path))
     return entries
 

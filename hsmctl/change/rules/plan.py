@@ -30,6 +30,7 @@ from typing import Any
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.evidence import Grade
+from hsmctl.base.text_format import counted
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.precondition import Precondition as Precondition
 
@@ -47,7 +48,7 @@ class Effect(StrEnum):
     """Reads, waits, works on this machine only, or saves a password that nothing uses yet; it can be repeated."""
     CHANGE = "change"
     DESTROY = "destroy"
-    """Cannot be undone; resuming it needs a new confirmation."""
+    """Cannot be undone, unless the step says how or for how long; resuming it needs a new confirmation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,6 +74,8 @@ class Step:
     key_label: str = ""
     undo_days: int = 0
     """For a step that destroys: the days after which it cannot be undone, if that is not at once."""
+    undone_by: str = ""
+    """For a step that destroys: the command that undoes it, such as `mtls release`, if there is one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -156,11 +159,20 @@ def confirms(typed: str, expected: str, ids: Iterable[str] = ()) -> bool:
     return typed == expected or any(name.endswith(typed) and typed.endswith(name[-CONFIRMED_BY:]) for name in ids)
 
 
-def finality(undo_days: int) -> str:
+def finality(undo_days: int, undone_by: str | None) -> str:
     """What is said of a step that destroys."""
+    if undone_by:
+        return f"can be undone only with {undone_by}"
     if undo_days:
-        return f"cannot be undone after {undo_days} days"
+        return f"cannot be undone after {counted(undo_days, 'day')}"
     return "cannot be undone"
+
+
+def confirmation_reason(steps: Iterable[Step]) -> str:
+    """Why these steps must be confirmed: what is said of the one that is hardest to undo. At least one destroys."""
+    destroying = (step for step in steps if step.effect is Effect.DESTROY)
+    hardest = min(destroying, key=lambda step: (bool(step.undone_by), step.undo_days))
+    return f"it {finality(hardest.undo_days, hardest.undone_by)}"
 
 
 def plan_from_record(record: Mapping[str, Any]) -> Plan:
@@ -203,6 +215,7 @@ def _step_of(record: Mapping[str, Any]) -> Step:
         group=str(record.get("group", "")),
         key_label=str(record.get("key_label", "")),
         undo_days=int(record.get("undo_days", 0)),
+        undone_by=str(record.get("undone_by", "")),
     )
 
 

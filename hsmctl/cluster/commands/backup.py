@@ -286,7 +286,7 @@ def inspect_backup(session: Session, backup: str) -> int:
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--max-age", type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup.")
 def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
-    """Check the age of each cluster's newest backup. Exit 1 if one is too old or missing, or a drill failed."""
+    """Check the age of each cluster's newest backup. Exit 1 if one is too old or missing, or a restore test failed."""
     session.check_account()
     connection = session.connection
     if cluster:

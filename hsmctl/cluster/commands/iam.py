@@ -1,4 +1,4 @@
-"""`iam policy`: print the IAM policy that a role needs."""
+"""`iam policy`: print the IAM policy for a kind of work."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Policy:
     "hsmctl iam policy viewer",
     "hsmctl iam policy scaler --account 111122223333 --only cluster-a2b3c4d5e6f",
 )
-@click.argument("role", type=click.Choice([role.value for role in PolicyRole]))
+@click.argument("policy_name", type=click.Choice([role.value for role in PolicyRole]))
 @click.option("--account", metavar="ID", default="*", help="Limit the policy to this account.")
 @click.option("--in", "within", metavar="REGION", default="*", help="Limit the policy to this region.")
 @click.option("--only", metavar="CLUSTER", default="*", help="Limit the policy to this cluster, where IAM allows it.")
@@ -91,7 +91,7 @@ class Policy:
 @click.option("--cloudwatch", is_flag=True, help="Also allow publishing metrics to the CloudWatch namespace hsmctl.")
 def show_policy(
     session: Session,
-    role: str,
+    policy_name: str,
     account: str,
     within: str,
     only: str,
@@ -104,44 +104,45 @@ def show_policy(
     *,
     cloudwatch: bool,
 ) -> int:
-    """Print the least-privilege IAM policy of a role. Needs no AWS access.
+    """Print a least-privilege IAM policy, to attach to your own IAM role. Needs no AWS access.
 
-    `posture check` passes viewer, auditor and kms as they are. The other roles can delete HSMs or backups: for people,
-    demand MFA in the role's trust policy; for a machine, which has no MFA, name its network with --from.
-    The role network belongs into other accounts that a path to the HSMs leads through.
+    `posture check` passes viewer, auditor and kms as they are. Attach network in other accounts that a path to the
+    HSMs leads through. The other policies allow deleting HSMs or backups: for people, require MFA in the trust policy
+    of the IAM role; for a machine, which has no MFA, name its network with --from.
     """
+    role = PolicyRole(policy_name)
     partition = _partition(partition, within, session.stored.context.region or "", state_key)
     scope = PolicyScope(partition=partition, region=within, account=account, cluster=only, tag=tag)
-    if role == PolicyRole.NETWORK and cloudwatch:
-        raise UsageError("--cloudwatch", "the role network runs no check", "use the role viewer")
-    if role == PolicyRole.NETWORK:  # its account has none of the context's passwords or state
-        return session.show_local(POLICY, Policy(role=role, statements=policy(PolicyRole.NETWORK, scope)))
+    if role is PolicyRole.NETWORK and cloudwatch:
+        raise UsageError("--cloudwatch", "the network policy allows no check", "use the viewer policy")
+    if role is PolicyRole.NETWORK:  # its account has none of the context's passwords or state
+        return session.show_local(POLICY, Policy(role=policy_name, statements=policy(PolicyRole.NETWORK, scope)))
     patterns = [sink.replace(PLACEHOLDER, "*") for sink in sinks]
     sink_sources = [source for source in map(aws_source, patterns) if source]
     if len(sink_sources) < len(sinks):
         raise UsageError("--sink", "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")
-    unsure_users = users_of_unknown_role(PolicyRole(role), session.stored.context)
+    unsure_users = users_of_unknown_role(role, session.stored.context)
     hsm_roles = _hsm_roles(session) if unsure_users else {}
     crypto_users = {user for user in unsure_users if hsm_roles.get(user) == {Role.CRYPTO_USER}}
-    for_passwords = password_statements(PolicyRole(role), scope, session.stored.context, sink_sources, crypto_users)
+    for_passwords = password_statements(role, scope, session.stored.context, sink_sources, crypto_users)
     other_accounts = session.stored.context.accounts
     role_arns = [entry.role_arn(partition, other) for other, entry in other_accounts.items() if entry.role]
-    statements = (*policy(PolicyRole(role), scope), *for_passwords, *account_statements(PolicyRole(role), role_arns))
+    statements = (*policy(role, scope), *for_passwords, *account_statements(role, role_arns))
     if cloudwatch:
         statements = (*statements, PUBLISH_METRICS)
     url = session.stored.context.state
     if state:
         url = state_url(state, "--state")
     if url:
-        statements = (*statements, *state_statements(PolicyRole(role), scope, url, state_key))
+        statements = (*statements, *state_statements(role, scope, url, state_key))
     statements = (*statements, *network_statements(statements, [_network(network) for network in networks]))
-    warnings = tuple(policy_warnings(PolicyRole(role), scope))
+    warnings = tuple(policy_warnings(role, scope))
     if unknown_users := sorted(unsure_users - hsm_roles.keys()):
         warnings += (
             f"the policy leaves out the passwords of {some(unknown_users)}, who may be admins; "
             "to include those of crypto users, name them in the setting crypto_users",
         )
-    return session.show_local(POLICY, Policy(role=role, statements=statements), warnings=warnings)
+    return session.show_local(POLICY, Policy(role=policy_name, statements=statements), warnings=warnings)
 
 
 noun = Noun("iam", "Print IAM policies.", show_policy)

@@ -46,7 +46,7 @@ class Freshness(StrEnum):
     FRESH = "fresh"
     OLD = "old"
     NONE = "none"
-    DRILL_FAILED = "drill failed"
+    DRILL_FAILED = "restore test failed"
     NOT_APPLICABLE = "n/a"
     """AWS takes no backups without HSMs; one before activation holds no keys; or the first is not due yet."""
 
@@ -85,7 +85,7 @@ def can_be_deleted(
     elif newest is not None and newest.backup_id == backup.backup_id:
         objection = f"it is the newest READY backup of {backup.cluster_id}"
     elif newest_ready(without_failed(backups, drills), backup.cluster_id) == backup:
-        objection = f"every newer backup of {backup.cluster_id} failed a restore drill"
+        objection = f"every newer backup of {backup.cluster_id} failed a restore test"
     return _deletion_check(backup, objection, "a newer backup is READY", fix)
 
 
@@ -109,7 +109,7 @@ def copy_can_be_deleted(
     elif not successors:
         objection = f"it is the newest READY backup of {cluster_id} in {region}"
     elif not without_failed(successors, drills):
-        objection = f"every newer backup of {cluster_id} in {region} failed a restore drill"
+        objection = f"every newer backup of {cluster_id} in {region} failed a restore test"
     fix = f"first copy a newer backup to {region}; only to give up this copy: " + aws_deletion(copy.backup_id, region)
     return _deletion_check(copy, objection, f"{region} keeps a READY backup of {cluster_id} that is no older", fix)
 

@@ -196,7 +196,7 @@ def check_ca_steps(authority: Mapping[str, str]) -> tuple[Step, ...]:
     if authority.get("ca") in ("file", "new"):
         says = "check the passphrase of the CA's key"
     elif authority.get("ca") == "token":
-        says = "log in to the token of the CA's key"
+        says = "log in to the cluster or token with the CA's key"
     else:
         return ()
     return (Step(action=ClusterAction.CHECK_CA, says=says, effect=Effect.WAIT, inputs=authority),)

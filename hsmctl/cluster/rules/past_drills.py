@@ -28,7 +28,7 @@ class PastDrill:
 
     def __str__(self) -> str:
         verdict = "passed" if self.passed else "failed"
-        return f"the restore drill of {self.backup_id} {verdict} on {self.at:%Y-%m-%d}: {self.says}"
+        return f"the restore test of {self.backup_id} {verdict} on {self.at:%Y-%m-%d}: {self.says}"
 
 
 def past_drills(records: Iterable[Mapping[str, Any]]) -> tuple[PastDrill, ...]:

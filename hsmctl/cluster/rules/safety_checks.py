@@ -196,11 +196,11 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         return unreadable(base, backups)
     newest = newest_ready(backups.value, cluster.cluster_id)
     if newest is None or newest.created is None:
-        return replace(base, why="the cluster has no READY backup, or only ones that failed a drill")
+        return replace(base, why="the cluster has no READY backup, or only ones that failed a restore test")
     is_fresh = now - newest.created <= MOST_FRESH
     why = f"{newest.backup_id} from {newest.created:%Y-%m-%d %H:%M} UTC"
     if not is_fresh:
-        why += " is the newest that has not failed a drill"
+        why += " is the newest that has not failed a restore test"
     return replace(base, holds=is_fresh, why=why)
 
 
@@ -218,7 +218,7 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
         return unreadable(base, backups)
     newest = newest_ready(backups.value, cluster.cluster_id)
     if newest is None:
-        return replace(base, why="all its keys would be lost; a backup that failed a drill does not count")
+        return replace(base, why="all its keys would be lost; a backup that failed a restore test does not count")
     return replace(base, holds=True, why=f"{newest.backup_id} from {newest.created:%Y-%m-%d %H:%M} UTC")
 
 

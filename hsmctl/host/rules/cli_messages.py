@@ -131,7 +131,7 @@ _CLI_MESSAGES = (
     KnownMessage(
         "Too few quorum approvals",
         Denied,
-        "the token has too few signatures",
+        "the quorum token has too few signatures",
         "have more approvers sign the same file: "
         + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
         "measured",
@@ -139,14 +139,15 @@ _CLI_MESSAGES = (
     KnownMessage(
         "Invalid username-signature pair",
         Denied,
-        "a signature does not match that user's registered key, or the token was already used",
-        "request a new token and sign it with the registered keys: " + Command("quorum status", cluster=SAME_CLUSTER),
+        "a signature does not match that user's registered key, or the quorum token was already used",
+        "request a new quorum token and sign it with the registered keys: "
+        + Command("quorum status", cluster=SAME_CLUSTER),
         "measured",
     ),
     KnownMessage(
         "No token signatures provided",
         Denied,
-        "nobody has signed the token",
+        "nobody has signed the quorum token",
         "have the approvers sign first: "
         + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
         "measured",
@@ -176,8 +177,8 @@ _CLI_MESSAGES = (
     KnownMessage(
         "Quorum Failed",
         Denied,
-        "there are too few approvals, or they are expired or for another token",
-        "run it again with --bundle FILE; a token is valid for one operation and ten minutes",
+        "there are too few approvals, or they are expired or for another quorum token",
+        "run it again with --bundle FILE; a quorum token is valid for one operation and ten minutes",
         "quorum-auth-chsm-cli-admin",
     ),
     KnownMessage(

@@ -78,7 +78,7 @@ _EXISTING_CA_OPTIONS = (
         "--ca-token",
         cls=Rare,
         metavar="NAME",
-        help="Token that holds the CA's key. Without --ca-cert, also its certificate.",
+        help="Cluster or token that holds the CA's key. Without --ca-cert, also its certificate.",
     ),
 )
 _OTHER_CA_OPTIONS = (

@@ -169,7 +169,7 @@ class NamedAuthorities(Service):
         descriptions = {
             "context": "the context's CA",
             "file": f"software CA {choice.get('key')}",
-            "token": f"CA key {choice.get('key')} on token {choice.get('token')}",
+            "token": f"CA key {choice.get('key')} on {choice.get('token')}",
             "new": f"new software CA {choice.get('key')}",
             "offline": "offline CA",
         }

@@ -66,8 +66,19 @@ _OPTIONS = (
     ),
     _text("--csr-out", "csr_folder", metavar="FOLDER", says="Only write certificate signing requests to this folder."),
     _text("--ca-key", metavar="KEY", says="Issue the certificates with this CA key."),
-    _text("--ca-cert", "ca_certificate", metavar="FILE", says="Certificate of the CA. Default: from its token."),
-    _text("--ca-on", "ca_token", metavar="TOKEN", says="Token with the CA key. Default: that of the keys.", cls=Rare),
+    _text(
+        "--ca-cert",
+        "ca_certificate",
+        metavar="FILE",
+        says="Certificate of the CA. Default: the one stored with its key.",
+    ),
+    _text(
+        "--ca-on",
+        "ca_token",
+        metavar="TOKEN",
+        says="Cluster or token with the CA key. Default: that of the keys.",
+        cls=Rare,
+    ),
     click.option("--self-signed", is_flag=True, help="Make self-signed certificates, for tests."),
     _text(
         "--subject", metavar="NAME", says="Subject of new certificates. Default: CN=the first server name.", cls=Rare
@@ -86,7 +97,7 @@ _OPTIONS = (
         "token",
         kind=Completed("replica"),
         metavar="TOKEN",
-        says="Token with the keys; needed if the context has several.",
+        says="Cluster or token with the keys; needed if the context has several.",
     ),
     crypto_user_option,
     password_option,
@@ -97,7 +108,7 @@ _OPTIONS = (
         metavar="NAME",
         help="Provider or engine; see hsmctl help integrations. Default: the first that the host allows.",
     ),
-    _text("--module", metavar="PATH", says="PKCS#11 module on the host. Default: the token's.", cls=Rare),
+    _text("--module", metavar="PATH", says="PKCS#11 module on the host. Default: the configured one.", cls=Rare),
     _text("--user", metavar="NAME", says="Account that runs the program, if its configuration names none.", cls=Rare),
     _text("--unit", metavar="NAME", says="systemd service that gets the environment. Default: the server's.", cls=Rare),
     _text(

@@ -122,6 +122,7 @@ def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceSt
         action=IntegrationAction.WRITE_FILES,
         says=_writing(one, files),
         effect=Effect.DESTROY if change.removes else Effect.CHANGE,
+        undone_by="integration apply" if change.removes else "",
     )
     if change.tests and (service.known or not change.removes):
         tests = " and ".join(dict.fromkeys(test.says for test in change.tests))

@@ -40,7 +40,7 @@ from hsmctl.token.rules.replica import Replica
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenCertificateRow:
-    """A certificate on a token."""
+    """A certificate in a cluster or token."""
 
     label: str
     key_id: bytes
@@ -95,7 +95,7 @@ def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
 def request_certificate(
     session: Session, choice: TokenChoice, key: str, subject: str, hosts: tuple[str, ...], digest: str, out: Path | None
 ) -> int:
-    """Create a certificate signing request for a key on a token."""
+    """Create a certificate signing request for a key in a cluster or token."""
     name = choice.key_name(key)
     pem = session.connection.use(KeyCertificates).request(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, seconds=choice.seconds
@@ -128,7 +128,7 @@ def sign_own_certificate(
     *,
     ca: bool,
 ) -> int:
-    """Create a self-signed certificate for a key on a token."""
+    """Create a self-signed certificate for a key in a cluster or token."""
     name = choice.key_name(key)
     pem = session.connection.use(KeyCertificates).self_signed(
         choice.single_token(name.uri), name, Subject(subject, hosts), digest, days, ca=ca, seconds=choice.seconds
@@ -166,7 +166,7 @@ def import_certificate(
     *,
     allow_duplicate: bool,
 ) -> int:
-    """Store a certificate on the token. CloudHSM needs certificate storage (hsm2m only, 60 for each cluster).
+    """Store a certificate in a cluster or token. CloudHSM needs certificate storage (hsm2m only, 60 for each cluster).
 
     Of a chain or a keystore, the certificate of --key is stored. A renewed certificate is stored beside the old one.
     """
@@ -227,7 +227,7 @@ def _advise_id(session: Session, replica: Replica, key: KeyName, file: str) -> N
 @out_option
 @with_token_options
 def export_certificate(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
-    """Export a certificate from the token, by its own name or that of its key."""
+    """Export a stored certificate, by its own name or that of its key."""
     name = choice.key_name(key)
     data = session.connection.use(KeyCertificates).exported(
         choice.single_token(name.uri), name, encoding, seconds=choice.seconds
@@ -238,7 +238,7 @@ def export_certificate(session: Session, choice: TokenChoice, key: str, encoding
 @verb("list", "hsmctl key cert list", "hsmctl key cert list -o json")
 @with_token_options
 def list_certificates(session: Session, choice: TokenChoice) -> int:
-    """List the certificates on a token."""
+    """List the certificates in a cluster or token."""
     replica, stored = session.connection.use(KeyCertificates).held(choice.single_token(), seconds=choice.seconds)
     rows = tuple(
         TokenCertificateRow(
@@ -253,7 +253,7 @@ def list_certificates(session: Session, choice: TokenChoice) -> int:
 
 
 certificates = Noun(
-    "cert", "Manage certificates on a token.", list_certificates, import_certificate, export_certificate
+    "cert", "Manage certificates in a cluster or token.", list_certificates, import_certificate, export_certificate
 )
 
 _FACTS = ("subject", "issuer", "serial", "not_before", "not_after", "authority", "sha256")

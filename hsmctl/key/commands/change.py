@@ -43,7 +43,7 @@ from hsmctl.token.rules.key_pairs import group_of, group_pairs, other_halves, wi
 from hsmctl.token.rules.key_purpose import parse_attributes
 from hsmctl.token.token_opener import no_hsm_error
 
-_OWNER = "Crypto user who owns the keys and logs in. Default: that of the token, or else of the context."
+_OWNER = "Crypto user who owns the keys and logs in. Default: the configured one."
 _FILTER = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
 _LONGEST_ID = 128
 """Bytes; CloudHSM stores no certificate with a longer id."""
@@ -260,8 +260,8 @@ def rename_key(
 )
 @click.argument("keys", type=Completed("key"), nargs=-1, metavar="[KEY]...")
 @click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER)
-@click.option("--from", "source", metavar="TOKEN", required=True, help="Token, HSM or cluster that holds the keys.")
-@click.option("--to", "target", metavar="TOKEN", required=True, help="Token, HSM or cluster to copy to.")
+@click.option("--from", "source", metavar="TOKEN", required=True, help="Cluster, HSM or token that holds the keys.")
+@click.option("--to", "target", metavar="TOKEN", required=True, help="Cluster, HSM or token to copy to.")
 @click.option("--cluster", cls=Rare, type=CLUSTER_NAME, metavar="ID", help="Cluster id or name, if one end is an HSM.")
 @click.option("--replicate", is_flag=True, help="Copy to a clone of the cluster with cloudhsm-cli, users first.")
 @click.option(
@@ -295,11 +295,11 @@ def copy_keys(
     *,
     replicate: bool,
 ) -> int:
-    """Copy keys to an unrelated token, or with --replicate to a clone of their cluster.
+    """Copy keys to an unrelated cluster or token, or with --replicate to a clone of their cluster.
 
-    Between unrelated tokens keys are always wrapped, and both tokens prove that they hold the same key.
+    Without --replicate, keys are always wrapped, and both sides prove that they hold the same key.
     Attributes and public keys are copied too. Keys from an HSM are never copied to software tokens or to a lab, and no
-    key is copied to a token whose serial number is not set in the context.
+    key is copied to a PKCS#11 token whose serial number is not set in the context.
 
     --replicate also copies keys that are not extractable, after the users that own or share them. The clone can be in
     another region. Without KEY or --filter it copies all keys that the clone lacks; exit 6 if some were left out.
@@ -550,7 +550,7 @@ def _with_halves(pick: ChooseKeys) -> ChooseKeys:
     def whole(keys: Sequence[Key]) -> list[Key]:
         chosen = pick(keys)
         for key in with_unknown_half(chosen, keys):
-            why = "the token does not show which keys form the pair"
+            why = "nothing shows which keys form the pair"
             raise Conflict(f"cannot find the other half of {key.identity}", why, "name both halves, without --pair")
         # Public keys last: if the token refuses to change a private key, its pair stays whole.
         return sorted(

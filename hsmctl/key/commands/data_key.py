@@ -89,7 +89,7 @@ def generate_data_key(
     encoding: str,
     aad: str,
 ) -> int:
-    """Create a random data key, encrypted with an AES key on the token.
+    """Create a random data key, encrypted with an AES key in a cluster or token.
 
     Encrypt a large file with the plain key, and keep only the encrypted key with it. Without --plaintext, the plain
     key is written nowhere.

@@ -63,7 +63,7 @@ _OPTIONS = (
         "--local-padding",
         cls=Rare,
         is_flag=True,
-        help="Compute OAEP's padding on this machine, for options that the token refuses.",
+        help="Compute OAEP's padding on this machine, for options that the cluster or token refuses.",
     ),
     oaep_label_option,
     mgf_option,

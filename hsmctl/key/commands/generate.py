@@ -89,7 +89,7 @@ class KeyMade:
     cls=Rare,
     type=Completed("replica"),
     metavar="HSM",
-    help="HSM or token on which to create the key.",
+    help="Cluster, HSM or token on which to create the key.",
 )
 @timeout_option("30s", "Time limit for the key to appear on every HSM.")
 @crypto_user_option

@@ -223,7 +223,7 @@ def export_key(
 ) -> int:
     """Export public keys or certificates. For private and secret keys, use `key wrap`.
 
-    Private and secret keys leave an HSM only wrapped: use `key wrap`, or `key copy` for another token.
+    Private and secret keys leave an HSM only wrapped: use `key wrap`, or `key copy` for another cluster or token.
     """
     if (kid or alg) and encoding not in _WEB_FORMATS:
         raise UsageError("--kid, --alg", "they apply only to JSON Web Keys", "add --format jwk, or omit them")

@@ -1,4 +1,4 @@
-"""`key issue`: the certificate for a request, signed by a CA key on a token."""
+"""`key issue`: the certificate for a request, signed by a CA key in a cluster or token."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class CertificateWritten:
 @click.option(
     "--ca-cert",
     type=click.Path(dir_okay=False),
-    help="Certificate or chain of the CA. Default: its certificate on the token.",
+    help="Certificate or chain of the CA. Default: the certificate stored with its key.",
 )
 @click.option("--days", type=click.IntRange(1, 36_500), help="Days until it expires. Default: 365, for a CA 1825.")
 @click.option("--subject", metavar="NAME", default="", help="Subject name. Default: that of the request.")
@@ -102,7 +102,7 @@ def issue_certificate(
     *,
     chain: bool,
 ) -> int:
-    """Issue the certificate for a signing request (CSR) with a CA key on a token.
+    """Issue the certificate for a signing request (CSR) with a CA key in a cluster or token.
 
     Only the public key, the subject and the alternative names are taken from the request; --for decides what the
     certificate permits. It never expires after its CA, and it is recorded in the journal.

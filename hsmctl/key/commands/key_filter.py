@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from hsmctl.key.rules.sharing import Reports
 
 _WHY_UNKNOWN = {
-    AGE: "tokens store no creation date, and this machine's records do not decide it",
+    AGE: "keys carry no creation date, and this machine's records do not decide it",
     **dict.fromkeys(REPORTED, "cloudhsm-cli does not report it, or the HSMs disagree"),
 }
 
@@ -184,5 +184,5 @@ class KeyFilter:
 
 def _left_out_warning(name: str, keys: Sequence[Key]) -> str:
     labels = some(sorted({str(key.identity) for key in keys}))
-    why = _WHY_UNKNOWN.get(name, "the token does not report it")
+    why = _WHY_UNKNOWN.get(name, "the PKCS#11 library does not report it")
     return f"{name} is unknown for {counted(len(keys), 'key')}, which the filter leaves out ({why}): {labels}"

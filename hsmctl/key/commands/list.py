@@ -135,7 +135,10 @@ class KeyShown:
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option(
-    "--on", type=Completed("replica"), metavar="HSM", help="HSM or token to use. Default: the first that answers."
+    "--on",
+    type=Completed("replica"),
+    metavar="HSM",
+    help="Cluster, HSM or token to use. Default: the first that answers.",
 )
 @click.option(
     "--filter",

@@ -109,7 +109,7 @@ def _signing_options(function: Callable[..., int]) -> Callable[..., int]:
 def sign_file(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, bundle: str, options: SignatureOptions
 ) -> int:
-    """Sign a file of any size. RSA and ECDSA hash the file on this machine and send only the digest to the token."""
+    """Sign a file of any size. RSA and ECDSA hash the file on this machine and send only the digest."""
     if options.salt == "auto":
         raise UsageError("--salt-length auto", "it applies only to verification", "give a number, digest or max")
     if bundle:
@@ -136,7 +136,7 @@ def sign_file(
 def mac_file(
     session: Session, choice: TokenChoice, key: str, file: str, out: Path | None, algorithm: str | None, digest: str
 ) -> int:
-    """Compute the MAC of a file with a secret key. The whole file is sent to the token."""
+    """Compute the MAC of a file with a secret key. The whole file is sent to the cluster or token."""
     options = SignatureOptions(algorithm=algorithm, digest=digest, signers=(ObjectClass.SECRET,))
     return _sign(session, choice, key, file, out, options)
 
@@ -159,7 +159,7 @@ def mac_file(
 def verify_file(
     session: Session, choice: TokenChoice, key: str, file: str, signature: str, options: SignatureOptions
 ) -> int:
-    """Check a signature or MAC with the key on the token. Exit code 1 if it is not valid."""
+    """Check a signature or MAC with a key in a cluster or token. Exit code 1 if it is not valid."""
     name = choice.key_name(key)
     replicas = choice.single_token(name.uri)
     seconds = time_for(file, choice.seconds)

@@ -81,7 +81,7 @@ class TokenDoctor:
 @verb("list", "hsmctl token list", "hsmctl token list -o json")
 @with_token_options
 def list_tokens(session: Session, choice: TokenChoice) -> int:
-    """List the tokens of the context, or else those of its clusters. In a lab, its HSMs are listed too."""
+    """List the PKCS#11 tokens of the context, or else its clusters. In a lab, its HSMs are listed too."""
     replicas = choice.all()
     clock = session.connection.clock
     for replica in replicas:  # prompts do not count for the time limit
@@ -98,7 +98,7 @@ def list_tokens(session: Session, choice: TokenChoice) -> int:
 @verb("show", "hsmctl token show", "hsmctl token show --on alpha -o wide")
 @with_token_options
 def show_token(session: Session, choice: TokenChoice) -> int:
-    """Show a token and its mechanisms."""
+    """Show a cluster or token and its mechanisms."""
 
     def look(replica: Replica, token: Token) -> TokenShown:
         facts = token.objects.describe(only_to_show=True)
@@ -111,7 +111,7 @@ def show_token(session: Session, choice: TokenChoice) -> int:
 @verb("doctor", "hsmctl token doctor", "hsmctl token doctor --on alpha -o json")
 @with_token_options
 def examine_token(session: Session, choice: TokenChoice) -> int:
-    """Test which mechanisms of a token work. Only temporary session keys are used.
+    """Test which mechanisms of a cluster or token work. Only temporary session keys are used.
 
     Exit code 1 if a listed mechanism does not work.
     """

@@ -148,7 +148,7 @@ class TokenChoice:
 
     @contextmanager
     def token_named(self) -> Iterator[None]:
-        """Afterwards, say on standard error which token was used, unless the command line tells it."""
+        """Afterwards, say on standard error which cluster or token was used, unless the command line tells it."""
         yield
         context = self.session.connection.context
         if not self.used or self.used[-1].is_single_hsm or self.session.hand_over:
@@ -156,9 +156,9 @@ class TokenChoice:
         token = self.used[-1]
         line = f"Used token {token.name}"
         if token.name == token.cluster_id:
-            line = f"Used the token of {token.cluster_id}"
+            line = f"Used {token.cluster_id}"
         elif token.cluster_id:
-            line += f" of {token.cluster_id}"
+            line = f"Used {token.cluster_id} through {token.name}"
         elif not (has_only_tokens(context) or is_cloudhsm(token)):
             line += ", which belongs to no cluster"
         self.session.out.flush()
@@ -186,7 +186,11 @@ class TokenChoice:
             return self
         labels_differ = entry and entry.label and uri.token
         if labels_differ or _entries(context, uri):
-            raise UsageError("cannot choose a token", f"{uri} is not on {chosen}", "name keys of one token only")
+            raise UsageError(
+                "cannot choose a cluster or token",
+                f"{uri} is not on {chosen}",
+                "name keys of one cluster or token only",
+            )
         return self
 
     def replicas(self, uri: Uri | None = None) -> tuple[Replica, ...]:
@@ -290,7 +294,7 @@ class TokenChoice:
         replicas = self.replicas(uri)
         if len({replica.cluster_id or replica.name for replica in replicas}) > 1:
             names = ", ".join(replica.name for replica in replicas)
-            raise UsageError("cannot choose a token", f"the context has several unrelated tokens: {names}", "--on NAME")
+            raise UsageError("cannot choose a cluster or token", f"the context has several: {names}", "--on NAME")
         return replicas
 
     def label(self, replica: Replica) -> str:
@@ -318,7 +322,9 @@ def token_name(context: Context, text: str) -> str:
     entries = _entries(context, uri)
     if len({entry.cluster or entry.name for entry in entries}) > 1:
         raise UsageError(
-            "cannot choose a token", f"{uri} matches {', '.join(entry.name for entry in entries)}", "--on NAME"
+            "cannot choose a cluster or token",
+            f"{uri} matches {', '.join(entry.name for entry in entries)}",
+            "--on NAME",
         )
     if entries:
         return entries[0].name
@@ -365,7 +371,7 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
             "--on",
             type=Completed("replica"),
             metavar="HSM",
-            help="HSM or token to use, by name or URI. Default: the first that answers.",
+            help="Cluster, HSM or token to use, by name or URI. Default: the first that answers.",
         ),
         click.option(
             "--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name, if the context has several."

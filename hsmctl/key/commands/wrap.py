@@ -83,7 +83,7 @@ def _wrap_options(function: Callable[..., int]) -> Callable[..., int]:
     rare=True,
 )
 @click.argument("key", type=Completed("key"))
-@click.option("--by", type=Completed("key"), metavar="KEY", help="Wrapping key on the same token.")
+@click.option("--by", type=Completed("key"), metavar="KEY", help="Wrapping key in the same cluster or token.")
 @click.option(
     "--to",
     "partner_file",
@@ -104,7 +104,7 @@ def wrap_key(
     out: Path,
     break_glass: str,
 ) -> int:
-    """Export a key, wrapped with another key of the same token or with a partner's public key."""
+    """Export a key, wrapped with another key of the same cluster or token or with a partner's public key."""
     check_change_allowed(session, choice, break_glass)
     if partner_file and not by:
         return _wrap_for_partner(choice, key, partner_file, options, out)
@@ -133,7 +133,7 @@ def _wrap_for_partner(choice: TokenChoice, key: str, file: str, options: WrapOpt
     )
     warnings = []
     if wrapped.digest != options.digest:
-        warnings.append(f"the token supports RSA-OAEP only with {wrapped.digest}, which the partner must use too")
+        warnings.append(f"RSA-OAEP is supported only with {wrapped.digest}, which the partner must use too")
     written = write_file(key, wrapped.algorithm, out, wrapped.data, secret=True)
     code = session.show(WRAPPED, written, warnings=tuple(warnings))
     session.out.say(f"note: wrapped for the {partner.says} key with SHA-256 {public_digest(partner)}")

@@ -169,5 +169,5 @@ def checked_issuer(public: bytes, anchor: str, now: datetime) -> x509.Certificat
     issuer = check_anchor(anchor, now)
     if public and serialization.load_der_public_key(public) != issuer.public_key():
         what = f"the CA certificate {issuer.subject.rfc4514_string()}"
-        raise Conflict(what, "it does not match the key on the token", "give the certificate of this key")
+        raise Conflict(what, "it does not match the CA's key", "give the certificate of this key")
     return issuer

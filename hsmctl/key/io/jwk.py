@@ -61,7 +61,7 @@ def parse_jwk(data: bytes, kid: str = "", kind: str = "auto") -> Imported:
         raw = _chosen(json_document(data), kid)
         warning = ""
         if str(raw.get("alg")).startswith("PS"):
-            warning = "tokens cannot keep the key's restriction to PSS"
+            warning = "PKCS#11 import cannot keep the key's restriction to PSS"
         return replace(_key(raw, kind), purpose=_purpose(raw), warning=warning)
     except (ArithmeticError, AttributeError, KeyError, TypeError, ValueError) as error:
         why = reading_fault(error)

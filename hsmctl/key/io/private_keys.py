@@ -100,7 +100,7 @@ def _decrypt(data: bytes, password: bytes) -> object:
         refuse_pss_only(plain)
         if not plain:
             _logger.warning(
-                "hsmctl cannot tell whether this key is restricted to RSA-PSS; the token would not keep "
+                "hsmctl cannot tell whether this key is restricted to RSA-PSS; the import would not keep "
                 "that restriction"
             )
     return key

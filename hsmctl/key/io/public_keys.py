@@ -101,7 +101,7 @@ def refuse_pss_only(der: bytes) -> None:
 
 def pss_only_error() -> UsageError:
     """The error for a key that may only make PSS signatures."""
-    why = "tokens cannot keep its restriction to PSS signatures"
+    why = "PKCS#11 import cannot keep its restriction to PSS signatures"
     return UsageError(
         "cannot import this RSA-PSS key",
         why,
@@ -131,7 +131,7 @@ def public_values(public: PublicKey) -> tuple[Values, str]:
     name = EC_NAMES.get(public.curve.name)
     if name is None:
         raise UsageError(
-            f"unsupported curve {public.curve.name}", f"tokens support {', '.join(EC_CURVES)}", "use another key"
+            f"unsupported curve {public.curve.name}", f"supported: {', '.join(EC_CURVES)}", "use another key"
         )
     point = public.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
     return {"key_type": _EC, "ec_params": _PARAMS[name], "ec_point": _octet_string(point)}, f"EC {name}"

@@ -56,13 +56,13 @@ class _SignOnlyKey:
         return self._public
 
     def private_numbers(self) -> NoReturn:
-        raise TypeError("the private key cannot leave the token")
+        raise TypeError("the private key cannot be exported")
 
     def private_bytes(self, *_: object, **__: object) -> NoReturn:
-        raise TypeError("the private key cannot leave the token")
+        raise TypeError("the private key cannot be exported")
 
     def private_bytes_raw(self) -> NoReturn:
-        raise TypeError("the private key cannot leave the token")
+        raise TypeError("the private key cannot be exported")
 
     def decrypt(self, *_: object) -> NoReturn:
         raise TypeError("this key can only sign here")

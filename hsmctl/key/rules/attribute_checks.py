@@ -119,7 +119,9 @@ def _is_weak(key: Key) -> RuleCheckResult:
             f"hsmctl does not know the key type {kind}", Command("key show", Blank("KEY"), cluster=SAME_CLUSTER)
         )
     if key.bits is None:
-        return Doubt("the token does not report its length", Command("key show", Blank("KEY"), cluster=SAME_CLUSTER))
+        return Doubt(
+            "the PKCS#11 library does not report its length", Command("key show", Blank("KEY"), cluster=SAME_CLUSTER)
+        )
     if key.bits < least_bits:
         return Broken(f"has {key.bits} bits; a {kind} key needs {least_bits}")
     return None
@@ -167,8 +169,8 @@ def _unreported(key: Key, *names: str) -> Doubt | None:
     if not unreported:
         return None
     return Doubt(
-        f"the token does not report {', '.join(unreported)}",
-        "for a cluster, use cloudhsm-cli; for other tokens, their own tools",
+        f"the PKCS#11 library does not report {', '.join(unreported)}",
+        "for a cluster, use cloudhsm-cli; for a token, its own tool",
     )
 
 

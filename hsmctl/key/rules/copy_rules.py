@@ -109,8 +109,8 @@ def check_direction(
             what=f"from {_description(source, source_content.facts)} to {_description(target, facts)}",
             problem="the source and the target are the same",
             holds=not same_token,
-            why="both names mean the same token" if same_token else "",
-            fix="name two different tokens",
+            why="both names mean the same cluster or token" if same_token else "",
+            fix="name two different clusters or tokens",
         ),
         Precondition(
             what="HSM keys are not copied to a software token or a lab",
@@ -224,7 +224,7 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
     for key in chosen:
         if key.key_type not in _TYPES and key.identity.object_class is not ObjectClass.CERTIFICATE:
             why = f"hsmctl does not copy objects of the type {key.key_type or key.identity.object_class}"
-            yield _not_copyable(key, why, "use the token's own tool")
+            yield _not_copyable(key, why, "use the vendor's own tool")
         elif identity_counts[key.identity] > 1:
             why = "another object has the same class, id and label"
             fix = Command("key rename", uri(key), Blank("NEW"), cluster=SAME_CLUSTER)

@@ -25,7 +25,7 @@ _SIGNING_PERIOD = timedelta(days=3 * 365)
 _OTHER_PERIOD = timedelta(days=2 * 365)
 """Maximum cryptoperiods (NIST SP 800-57 part 1, 5.3.6): private signature keys, and all other keys."""
 _UNKNOWN = Doubt(
-    "the key's age is unknown (tokens store no creation date, and this machine has no record)",
+    "the key's age is unknown (keys carry no creation date, and this machine has no record)",
     "to get a key of known age: "
     + Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}),
 )

@@ -173,7 +173,7 @@ RULES = {
             severity=Severity.MEDIUM,
             says="no temporary hsmctl transport keys should remain",
             why="it can still wrap other keys",
-            fix="the next key copy or key import on this token deletes it",
+            fix="the next key copy or key import to this cluster or token deletes it",
             basis="hsmctl deletes transport keys after each copy",
         ),
     )

@@ -12,7 +12,7 @@ _WHAT_STOPS: Mapping[tuple[str, bool | bytes], str] = {
     ("sign", False): "applications can no longer sign with it",
     ("verify", False): "applications can no longer verify with it",
     ("derive", False): "applications can no longer derive keys from it",
-    ("extractable", False): "the key can no longer be exported or copied to another token",
+    ("extractable", False): "the key can no longer be exported or copied to another cluster or token",
     ("wrap_with_trusted", True): "the key can no longer be exported or copied with an untrusted wrapping key",
 }
 

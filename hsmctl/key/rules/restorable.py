@@ -18,7 +18,7 @@ def backup_warnings(
     """What the plan of a deletion says about the latest backup."""
     ready = {backup.created: backup for backup in backups if backup.state is BackupState.READY and backup.created}
     if not ready:
-        yield "the key cannot be restored: there is no READY backup (backups that failed a drill are not counted)"
+        yield "the key cannot be restored: there is no READY backup (those that failed a restore test are not counted)"
         return
     backup_time = max(ready)
     name = f"{ready[backup_time].backup_id} of {backup_time:%Y-%m-%d %H:%M} UTC"

@@ -73,7 +73,7 @@ def create(session: Session, store: str | None, new: NewKmsKey, options: ChangeO
     "hsmctl -c prod kms key import --from archive-kek --alias archive --expires 365d",
     "hsmctl -c prod kms key import --from archive-kek --into alias/archive --expires never",
 )
-@click.option("--from", "key", metavar="KEY", type=Completed("key"), required=True, help="Key of the HSM or token.")
+@click.option("--from", "key", metavar="KEY", type=Completed("key"), required=True, help="Key of the cluster or token.")
 @click.option("--expires", metavar="WHEN", required=True, help="When KMS deletes its copy: 90d, a date, or never.")
 @click.option("--into", metavar="KMS_KEY", help="Import into this KMS key, to renew it. Default: a new KMS key.")
 @click.option("--for", "purpose", type=click.Choice(list(USAGES)), help="Purpose in KMS. Default: as on the HSM.")

@@ -134,8 +134,10 @@ def reaching(session: Session, cluster: str) -> tuple[str, ...]:
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)
     exposed = find_exposure(inquiry.snapshot, registered, tuple(PORTS), members_known=members_known)
     sources = [access.source.name for access in exposed.opened]
-    gaps = [f"unknown: {gap.code}" for gap in exposed.gaps]
-    return (*sources, *gaps)
+    gaps = [gap.sentence.removesuffix(".") for gap in exposed.gaps]
+    if len(gaps) > 1:
+        return *sources, gaps[0], f"and {len(gaps) - 1} more could not be checked"
+    return *sources, *gaps
 
 
 def _from_file(question: options.NetOptions) -> tuple[options.LoadedInquiry, bool]:

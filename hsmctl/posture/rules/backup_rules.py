@@ -32,7 +32,7 @@ def retention(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
 
 
 def copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
-    """BK-03: one region with a recent copy is enough, unless that failed a restore drill."""
+    """BK-03: one region with a recent copy is enough, unless that failed a restore test."""
     mine = sorted(_copies_of(found, facts.cluster), key=lambda each: each.created or facts.at, reverse=True)
     newest = next((each for each in mine if each not in found.failed), None)
     if newest is not None and newest.created is not None and facts.at - newest.created <= OLDEST_COPY:
@@ -44,7 +44,7 @@ def copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation]:
     elif found.denied and not found.regions:
         yield not_applicable("the organization's service control policies deny all other regions")
     elif mine and mine[0] in found.failed:
-        says = f"the newest copy, {mine[0].backup_id}, is of a backup that failed a restore drill"
+        says = f"the newest copy, {mine[0].backup_id}, is of a backup that failed a restore test"
         yield broken(says, fix=_copy_command(found, mine[0], facts))
     else:
         says = (

@@ -32,7 +32,7 @@ def exposure(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]
                 f"{each.source.name} may reach the HSMs; part of its path could not be checked", each.source.name
             )
     for gap in found.exposure.gaps:
-        yield unknown(f"{gap.code}: {gap.sentence}", about=gap.code)
+        yield unknown(gap.sentence, about=gap.code)
     if facts.cluster.hsms and not found.exposure.opened and not found.exposure.gaps:
         yield kept("security groups, ACLs and routes let only registered clients through")
 

@@ -69,7 +69,7 @@ def drill(
     """Test a backup: restore it into a temporary cluster, compare keys and users, and delete that cluster.
 
     The plan shows the cost first. The cluster itself is not changed, and no key is used. "hsmctl recovery manifest"
-    signs the manifest. Exit code 1: the drill failed. 3: it could not compare.
+    signs the manifest. Exit code 1: the test failed. 3: it could not compare.
     """
     from hsmctl.recovery.drills import DrillOptions, Drills
 

@@ -59,7 +59,7 @@ class ManifestWritten:
     type=Seconds(),
     default=f"{PROOF_AGE.days}d",
     show_default=True,
-    help="Maximum age of drill and manifest.",
+    help="Maximum age of the restore test and the manifest.",
 )
 @click.option(
     "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="60s", show_default=True, help="Time limit."
@@ -102,10 +102,12 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
 def manifest(
     session: Session, cluster: str | None, key: str, copy: Path | None, client: str | None, deadline: float
 ) -> int:
-    """Sign the list of a healthy cluster's keys and users, for later drills.
+    """Sign the list of a healthy cluster's keys and users, which a restore test compares a backup with.
 
-    It is kept in the state folder and holds no secret. A cluster whose HSMs differ is refused. It has the keys of
-    every crypto user whose password is stored; exit code 6 if one of them could not log in.
+    `backup drill` needs a manifest from before the backup, to tell whether the restored cluster has everything. Sign a
+    new one after keys or users change. It is kept in the state folder and holds no secret. A cluster whose HSMs differ
+    is refused. It has the keys of every crypto user whose password is stored; exit code 6 if one of them could not
+    log in.
     """
     from hsmctl.access.signing_keys import SigningKeyOpener
     from hsmctl.recovery.manifests import Manifests
@@ -142,7 +144,7 @@ def manifest(
 @click.argument("temporary", required=False)
 @changes
 def clean(session: Session, temporary: str | None, options: ChangeOptions) -> int:
-    """Delete the temporary cluster of a drill that cannot be resumed, with its HSMs and backups."""
+    """Delete the temporary cluster of a restore test that cannot be resumed, with its HSMs and backups."""
     from hsmctl.recovery.drills import Drills
 
     return run_change(session, options, lambda: session.connection.use(Drills).plan_clean(temporary))

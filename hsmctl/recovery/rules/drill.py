@@ -51,7 +51,7 @@ class DrillResult:
     """What limits the result."""
 
     def __str__(self) -> str:
-        return f"drill of {self.backup_id} {self.verdict}: {self.says}"
+        return f"restore test of {self.backup_id} {self.verdict}: {self.says}"
 
 
 class DrillNotPassed(OperationFailed):
@@ -86,7 +86,7 @@ def judged(base: DrillResult, manifest: Manifest, restored: RestoredContents) ->
         return replace(base, verdict=DrillVerdict.FAILED, says=says, differences=found[:_MOST_DIFFERENCES], notes=notes)
     if restored.unread:
         users = user_names([*restored.unread])
-        fix = f"use the password that {users} had at the time of the backup, and repeat the drill"
+        fix = f"use the password that {users} had at the time of the backup, and repeat the restore test"
         restored_keys = f" and {counted(len(wanted_keys), 'key')}" if wanted_keys else ""
         return replace(base, says=f"the users{restored_keys} were restored, but {_unread_keys(restored)}", fix=fix)
     scope = manifest.scope

@@ -12,6 +12,7 @@ MORE_QUOTA = "request a higher quota: AWS console, Service Quotas, AWS CloudHSM"
 
 
 BAD, UNKNOWN, WARN, OK = FindingLevel
+_TITLES = {"proof": "restore test", "failed drill": "failed test", "last drill": "last test"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +29,7 @@ class RecoveryFinding:
     @property
     def title(self) -> str:
         """The topic as people read it."""
-        return "restore test" if self.topic == "proof" else self.topic
+        return _TITLES.get(self.topic, self.topic)
 
 
 def unread(topic: str, failed: Failed) -> RecoveryFinding:

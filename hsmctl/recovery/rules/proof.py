@@ -42,7 +42,7 @@ def of_leftovers(found: Iterable[DrillLeftover], running: Collection[str]) -> It
     for each in found:
         topic = each.cluster_id
         if each.operation and each.operation.operation_id in running:
-            yield RecoveryFinding(topic, OK, "temporary cluster of a running drill")
+            yield RecoveryFinding(topic, OK, "temporary cluster of a running restore test")
             continue
         what = (
             f"the cluster with {counted(each.hsms, 'HSM')}, which is still billed"
@@ -50,7 +50,7 @@ def of_leftovers(found: Iterable[DrillLeftover], running: Collection[str]) -> It
             else "the cluster or its backups"
         )
         fix = each.resume or Command("recovery clean", each.cluster_id, cluster=None)
-        yield RecoveryFinding(topic, BAD, f"an unfinished drill left behind {what}", fix)
+        yield RecoveryFinding(topic, BAD, f"an unfinished restore test left behind {what}", fix)
 
 
 def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
@@ -67,7 +67,9 @@ def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Rec
     if found.freshness is Freshness.NOT_APPLICABLE:
         fix = Command("backup list", cluster=cluster.cluster_id)
     if found.newest is None:
-        return RecoveryFinding("backup", BAD, "no READY backup (backups that failed a drill are not counted)", fix)
+        return RecoveryFinding(
+            "backup", BAD, "no READY backup (backups that failed a restore test are not counted)", fix
+        )
     says = f"{found.newest.backup_id} is {age(now, found.newest.created)} old"
     return RecoveryFinding("backup", *((BAD, says, fix) if found.freshness is Freshness.OLD else (OK, says, "")))
 
@@ -94,7 +96,7 @@ def of_manifest(cluster_id: str, newest: datetime | None, now: datetime, most: t
     """The age of the newest manifest."""
     fix = Command("recovery manifest", cluster=cluster_id, options={"--sign": Blank("KEY")})
     if newest is None:
-        return RecoveryFinding("manifest", WARN, "none on this machine; a drill needs one", fix)
+        return RecoveryFinding("manifest", WARN, "none on this machine; a restore test needs one", fix)
     says = f"signed {age(now, newest)} ago"
     return RecoveryFinding("manifest", *((WARN, says, fix) if now - newest > most else (OK, says, "")))
 
@@ -108,7 +110,7 @@ def of_proof(cluster_id: str, proof: DrillResult | None, now: datetime, most: ti
     """The age of the newest drill that passed."""
     fix = Command("backup drill", cluster=cluster_id)
     if proof is None:
-        return RecoveryFinding("proof", BAD, "no drill has passed yet", fix)
+        return RecoveryFinding("proof", BAD, "no restore test has passed yet", fix)
     says = "; ".join((f"{age(now, proof.at)} ago, {proof}", *proof.notes))
     return RecoveryFinding("proof", *((BAD, says, fix) if now - proof.at > most else (OK, says, "")))
 

@@ -76,7 +76,7 @@ def of_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now
         return RecoveryFinding(_COPY, WARN if region.clone else BAD, f"none in {region.name}", fix)
     says = f"{copy.backup_id} in {region.name} contains the keys as of {age(now, copy.created)} ago"
     if failure_of(copy, drills):
-        return RecoveryFinding(_COPY, BAD, f"{says}; it failed a drill", fix)
+        return RecoveryFinding(_COPY, BAD, f"{says}; it failed a restore test", fix)
     fresh = copy.source_backup == backup or (copy.created and now - copy.created <= OLDEST_COPY)
     return RecoveryFinding(_COPY, *((OK, says, "") if fresh else (BAD, says, fix)))
 

@@ -161,7 +161,7 @@ def _outage(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
         yield RecoveryFinding(
             TOPIC,
             BAD,
-            "all keys are lost: no READY backup (backups that failed a drill are not counted)",
+            "all keys are lost: no READY backup (backups that failed a restore test are not counted)",
             Command("backup list", cluster=SAME_CLUSTER),
         )
 

@@ -74,7 +74,9 @@ FINDING_ALERTS = (
     FindingAlert("CloudHsmKeyStore", "A KMS key store has a problem", (_T.KMS,), "5m"),
     FindingAlert("CloudHsmClientBlocked", "A client cannot reach all HSMs", (_T.REACH,), "5m"),
     FindingAlert("CloudHsmLinkDown", "A link of a client is down", (_T.REACH,), "15m", (_S.WARNING,), Cause.LINK_DOWN),
-    FindingAlert("CloudHsmBackupOld", "The newest backup is old or missing, or a drill failed", (_T.BACKUP,), "30m"),
+    FindingAlert(
+        "CloudHsmBackupOld", "The newest backup is old or missing, or a restore test failed", (_T.BACKUP,), "30m"
+    ),
     FindingAlert("CloudHsmCertificateExpiry", "A certificate expires or has expired", (_T.CERTIFICATE,), "1h"),
     FindingAlert("CloudHsmCapacity", "A limit of a cluster is almost reached", (_T.CAPACITY,), "15m"),
     FindingAlert("CloudHsmMigration", "A migration is due or under way", (_T.TYPE,), "1h"),

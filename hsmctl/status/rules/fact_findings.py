@@ -152,7 +152,7 @@ def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
         topic=StatusTopic.BACKUP,
         severity=StatusSeverity.CRITICAL,
         cause=Cause.DRILL_FAILED,
-        brief="drill failed",
+        brief="restore test failed",
         says=str(failed),
         about="drill",
         at=failed.at,

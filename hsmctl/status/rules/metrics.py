@@ -114,7 +114,7 @@ def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ..
     """The findings, among which unfinished work has an empty `cluster`, and the commands that end such work."""
     says = f"A finding about a cluster or an operation: {_SCALE}."
     levels = _family("hsmctl_finding_level", says, _finding_levels(regions))
-    says = "An interrupted operation or the remains of a drill, with the command that ends it; always 1."
+    says = "An interrupted operation or the remains of a restore test, with the command that ends it; always 1."
     unfinished = _family("hsmctl_unfinished_work", says, _unfinished(regions))
     return tuple(metric for metric in (levels, unfinished) if metric.samples)
 

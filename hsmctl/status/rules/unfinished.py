@@ -67,12 +67,12 @@ def of_interrupted(operation: Operation) -> UnfinishedWork:
 def of_remains(cluster_id: str, drill: str, cluster: Cluster | None, since: datetime | None) -> UnfinishedWork:
     """A temporary cluster whose drill has ended; `cluster` is None if only its backups are left."""
     if cluster is None or cluster.state is ClusterState.DELETED:
-        says = f"a drill left backups of its temporary cluster {cluster_id}; they contain all your keys"
+        says = f"a restore test left backups of its temporary cluster {cluster_id}; they contain all your keys"
     elif cluster.hsms:
         hsms = counted(len(cluster.hsms), "HSM")
-        says = f"a drill left {hsms}, {hsm_cost(None)}, in its temporary cluster {cluster_id}"
+        says = f"a restore test left {hsms}, {hsm_cost(None)}, in its temporary cluster {cluster_id}"
     else:
-        says = f"a drill left its temporary cluster {cluster_id}"
+        says = f"a restore test left its temporary cluster {cluster_id}"
     problem = Problem(
         topic=StatusTopic.OPERATION,
         severity=StatusSeverity.WARNING,

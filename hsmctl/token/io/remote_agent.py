@@ -136,7 +136,7 @@ def _start_python(host: Host, python: str, deadline: float) -> Process:
     fix = newer_python_fix(system, release)
     if python:
         fix = f"correct or remove the setting python of the client {host.name}"
-    why = f"tokens need Python 3.9 or newer, and it has {printable(instead or line)}"
+    why = f"PKCS#11 access needs Python 3.9 or newer, and it has {printable(instead or line)}"
     raise NoPython(f"Python on {host.name} is missing or too old", why, fix)
 
 
@@ -148,7 +148,7 @@ def _read_through(process: Process, end: bytes, deadline: float) -> bytes:
         if part is None:
             raise TimeoutError("timed out")
         if not part:
-            raise ConnectionResetError(process.complaint() or "the token agent ended")
+            raise ConnectionResetError(process.complaint() or "the PKCS#11 agent ended")
         printed += part
     return printed
 
@@ -171,7 +171,7 @@ class RemoteChannel:
                 self._host.retire()
                 if part is None:
                     raise TimeoutError("timed out")
-                raise ConnectionResetError(self._process.complaint() or "the connection or the token agent ended")
+                raise ConnectionResetError(self._process.complaint() or "the connection or the PKCS#11 agent ended")
             self._arrived += part
         data = bytes(memoryview(self._arrived)[:count])
         del self._arrived[:count]

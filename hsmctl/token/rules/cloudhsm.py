@@ -17,7 +17,7 @@ from hsmctl.token.rules.key_purpose import HALVES, USES, possible_uses
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 
-_OTHER_TOKEN = "use another token: --on NAME"  # noqa: S105 - advice
+_OTHER_TOKEN = "use a token outside CloudHSM: --on NAME"  # noqa: S105 - advice
 _LONGEST_GENERIC = 6_400
 _SHORTEST_FIPS_GENERIC = 112
 _LONGEST_ID = 128

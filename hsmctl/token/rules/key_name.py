@@ -113,9 +113,10 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
     """
     fitting = [key for key in keys if name.fits(key)]
     if not fitting:
-        why = f"no such key is visible to this user on {where or 'the token'}"
+        where = where or "this cluster or token"
+        why = f"no such key is visible to this user on {where}"
         if name.reference:
-            why = f"no key on {where or 'the token'} has this label, and key-references cannot be looked up here"
+            why = f"no key on {where} has this label, and key-references cannot be looked up here"
         raise NoSuchKey(f"no key {name.text}", why, _how_to_find(name), name=name)
     if needs_other_half(name, fitting, classes):
         key, public, _ = group_of(fitting[0], keys)

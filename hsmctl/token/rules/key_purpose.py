@@ -153,7 +153,7 @@ def attribute_warnings(named: Mapping[str, bool], keys: Iterable[Key]) -> Iterat
                 continue
             if (attribute in key.attributes) is not value:
                 asked = f"{attribute}={str(value).lower()}"
-                yield f"{key.identity}: the token did not apply {asked}"
+                yield f"{key.identity}: the PKCS#11 library did not apply {asked}"
             elif (attribute, value) == ("sensitive", False):
                 yield f"{key.identity} is not sensitive: anyone with the user's PIN can read its value"
 

@@ -71,14 +71,14 @@ NEED_TO_CREATE_THREADS|The library needs threads that the application does not a
 CANT_LOCK|The library does not support the requested locking.|C_Initialize was given lock functions that the library does not use.|initialize the library with CKF_OS_LOCKING_OK
 ATTRIBUTE_READ_ONLY|The attribute cannot be changed, or not to this value.|Only an admin can set CKA_TRUSTED. CKA_SENSITIVE, CKA_EXTRACTABLE and CKA_MODIFIABLE can be changed in one direction only.|use cloudhsm-cli key set-attribute
 ATTRIBUTE_SENSITIVE|The attribute is secret and cannot be read.|Private and secret key values never leave a CloudHSM unencrypted.|`key wrap`, if the key is extractable
-ATTRIBUTE_TYPE_INVALID|The object, or the token, does not know this attribute.|The program reads an attribute that CloudHSM does not have, such as CKA_EC_POINT on a private key.|leave the attribute out; EC_POINT is on the public key
+ATTRIBUTE_TYPE_INVALID|The object, or the library, does not know this attribute.|The program reads an attribute that CloudHSM does not have, such as CKA_EC_POINT on a private key.|leave the attribute out; EC_POINT is on the public key
 ATTRIBUTE_VALUE_INVALID|A value in the template is not allowed.|CKA_PRIVATE or CKA_SENSITIVE is false, the key is Ed25519 in FIPS mode or imported, or its size or curve is not supported.|leave CKA_PRIVATE and CKA_SENSITIVE true; choose a type and size that hsmctl key generate --help lists
 ACTION_PROHIBITED|The object's own attributes forbid this.|CKA_DESTROYABLE or CKA_MODIFIABLE is false.|`key show` lists its attributes
 DATA_INVALID|The input is not valid for the mechanism.|Probably data that was not hashed, or not padded, for a raw mechanism.|use a mechanism that hashes or pads
 DATA_LEN_RANGE|The input is too long, too short, or not a multiple of the block size.|HMAC, CBC and GCM take at most 16 KB at once in the HSM; CBC without padding takes whole blocks; ECDSA takes a digest.|split the data, or hash it first
-DEVICE_ERROR|The token, or the connection to it, had an error.|The HSM is busy (before SDK 5.18, reading attributes fails in this way), the HSM was replaced, or the connection was lost.|try again; then `hsm list` and `net probe`
-DEVICE_MEMORY|The token is full.|The cluster holds as many keys or sessions as its type allows (user guide, quotas).|`key list` shows how many keys exist; delete unused keys
-DEVICE_REMOVED|The token was removed during the call.|The HSM was replaced or the connection was lost.|open the session again; `hsm list`
+DEVICE_ERROR|The device, or the connection to it, had an error.|The HSM is busy (before SDK 5.18, reading attributes fails in this way), the HSM was replaced, or the connection was lost.|try again; then `hsm list` and `net probe`
+DEVICE_MEMORY|The device is full.|The cluster holds as many keys or sessions as its type allows (user guide, quotas).|`key list` shows how many keys exist; delete unused keys
+DEVICE_REMOVED|The device was removed during the call.|The HSM was replaced or the connection was lost.|open the session again; `hsm list`
 ENCRYPTED_DATA_INVALID|The data cannot be decrypted.|Another key, IV or associated data was used to encrypt it, or the data was changed. FIPS mode refuses all PKCS#1 v1.5 decryption in this way.|check the key with `key show`, the IV and the data
 ENCRYPTED_DATA_LEN_RANGE|The encrypted data has an invalid length.|It was cut off, or is still encoded (base64, hex).|check how the data was transferred
 AEAD_DECRYPT_FAILED|The data cannot be decrypted: its authentication tag does not match.|Another key, IV or associated data was used to encrypt it, or the data was changed.|check the key with `key show`, the IV and the associated data
@@ -91,11 +91,11 @@ KEY_TYPE_INCONSISTENT|The mechanism needs another type of key.|An RSA mechanism 
 KEY_NOT_NEEDED|A key was given but is not needed.|It was probably left from another operation.|leave the key out
 KEY_CHANGED|Another key was used before.|The operation's state was saved with another key.|start the operation again
 KEY_NEEDED|A key is missing.|The operation's state was saved with a key.|give the key
-KEY_INDIGESTIBLE|The key's value cannot be hashed.|C_DigestKey does not exist in CloudHSM.|derive the key with a mechanism that the token supports
+KEY_INDIGESTIBLE|The key's value cannot be hashed.|C_DigestKey does not exist in CloudHSM.|derive the key with a mechanism that is supported
 KEY_FUNCTION_NOT_PERMITTED|The key's attributes do not permit this use.|CKA_SIGN, CKA_ENCRYPT, CKA_WRAP ... was not set when the key was created. Only sign and verify are on by default.|`key show`; `key enable`, or a new key with the right purpose
 KEY_NOT_WRAPPABLE|This key cannot be wrapped with that key.|It has CKA_WRAP_WITH_TRUSTED and the wrapping key is not trusted, or it belongs to another user.|wrap it with a key that an admin has marked as trusted
-KEY_UNEXTRACTABLE|The key cannot be exported from the token.|It was created with CKA_EXTRACTABLE=False, which cannot be changed.|back up the cluster; copy the key only to clusters made from its backup
-MECHANISM_INVALID|The token does not support this mechanism, or not for this operation.|C_EncryptUpdate with GCM, the standard AES key wrap mechanisms (CloudHSM has its own), or a mechanism that FIPS mode does not allow.|`token show` lists the supported mechanisms
+KEY_UNEXTRACTABLE|The key cannot be exported.|It was created with CKA_EXTRACTABLE=False, which cannot be changed.|back up the cluster; copy the key only to clusters made from its backup
+MECHANISM_INVALID|This mechanism is not supported, or not for this operation.|C_EncryptUpdate with GCM, the standard AES key wrap mechanisms (CloudHSM has its own), or a mechanism that FIPS mode does not allow.|`token show` lists the supported mechanisms
 MECHANISM_PARAM_INVALID|The mechanism's parameters are invalid.|An IV was given for GCM (CloudHSM generates its own), or OAEP or PSS use different algorithms for hash and mask.|let the HSM generate the IV; use one hash for both
 OBJECT_HANDLE_INVALID|There is no object with this handle.|It was deleted, it is a session key of an HSM that was removed, or the HSM that answered does not have it yet.|find the object again; `sync check`
 OPERATION_ACTIVE|Another operation is active in this session.|A search or a signature was started and not finished, perhaps by another thread.|use one session for each thread; finish active operations
@@ -138,7 +138,7 @@ WRAPPING_KEY_TYPE_INCONSISTENT|The mechanism needs another type of wrapping key.
 RANDOM_SEED_NOT_SUPPORTED|The random generator does not accept a seed.|CloudHSM seeds itself.|leave the call out
 RANDOM_NO_RNG|The token has no random generator.|The token is not a CloudHSM.|use another token
 DOMAIN_PARAMS_INVALID|The curve, or the domain parameters, are not accepted.|CloudHSM does not support the curve; it has no DSA or DH.|hsmctl key generate EC --help lists the curves
-CURVE_NOT_SUPPORTED|The token does not support the curve.|CloudHSM supports secp224r1, P-256, P-384, P-521 and secp256k1; hsm2m in non-FIPS mode also Ed25519.|choose one of these curves
+CURVE_NOT_SUPPORTED|The curve is not supported.|CloudHSM supports secp224r1, P-256, P-384, P-521 and secp256k1; hsm2m in non-FIPS mode also Ed25519.|choose one of these curves
 BUFFER_TOO_SMALL|The output buffer is too small.|The program guessed the length instead of asking for it. The HSM ran the operation anyway.|ask for the length first
 SAVED_STATE_INVALID|The saved state is invalid.|CloudHSM cannot save operations.|start the operation again
 INFORMATION_SENSITIVE|The information is secret.|The information is secret, like a sensitive attribute.|leave it out
@@ -150,12 +150,12 @@ MUTEX_NOT_LOCKED|A lock that should be held is not.|The application's own lock f
 NEW_PIN_MODE|The token needs a new one-time PIN.|CloudHSM has no one-time PINs.|see the token's own manual
 NEXT_OTP|The token needs the next one-time PIN.|CloudHSM has no one-time PINs.|see the token's own manual
 EXCEEDED_MAX_ITERATIONS|A calculation did not finish.|Probably the random generator is faulty.|generate the key again
-FIPS_SELF_TEST_FAILED|The token's self-test failed.|The HSM is broken; CloudHSM replaces it.|`hsm list`; contact AWS Support
+FIPS_SELF_TEST_FAILED|The device's self-test failed.|The HSM is broken; CloudHSM replaces it.|`hsm list`; contact AWS Support
 LIBRARY_LOAD_FAILED|The library could not load another library that it needs.|The installation is incomplete.|install the client library again
 PIN_TOO_WEAK|The new PIN is too weak.|A CloudHSM password has 8 to 32 characters.|choose a longer one
 PUBLIC_KEY_INVALID|The public key is invalid.|Its point is not on its curve.|check the key's encoding
-FUNCTION_REJECTED|The token's owner or its policy rejected the call.|The key needs quorum approval, or the user does not have permission.|`quorum status`
-TOKEN_RESOURCE_EXCEEDED|The token has not enough resources for the call.|Too many sessions, keys or operations at once (user guide, quotas).|close unused sessions; try again later
+FUNCTION_REJECTED|The device's owner or its policy rejected the call.|The key needs quorum approval, or the user does not have permission.|`quorum status`
+TOKEN_RESOURCE_EXCEEDED|The device has too few resources for the call.|Too many sessions, keys or operations at once (user guide, quotas).|close unused sessions; try again later
 OPERATION_CANCEL_FAILED|The operation could not be cancelled.|The HSM had already started it.|finish the operation, or close the session
 KEY_EXHAUSTED|The key has made as many signatures as it can.|Only keys of stateful hash-based signatures (XMSS, LMS) run out; CloudHSM has none.|generate a new key
 PENDING|The operation is still running.|The session is asynchronous; CloudHSM has no such sessions.|ask for the result later
@@ -163,7 +163,7 @@ SESSION_ASYNC_NOT_SUPPORTED|The token has no asynchronous sessions.|CKF_ASYNC_SE
 SEED_RANDOM_REQUIRED|The random generator needs a seed first.|CloudHSM seeds itself, so this is another token.|call C_SeedRandom
 OPERATION_NOT_VALIDATED|The operation is not part of the token's validation, such as FIPS 140-3.|The token is set to allow validated operations only.|use an algorithm and a key size that are validated
 TOKEN_NOT_INITIALIZED|The token is not initialized.|A software token was created but has no PIN yet; a cluster is not activated.|`cluster activate`; for a software token, its own tool
-PARAMETER_SET_NOT_SUPPORTED|The token does not support this parameter set.|CloudHSM supports ML-DSA-44, ML-DSA-65 and ML-DSA-87.|choose one of these with --size
+PARAMETER_SET_NOT_SUPPORTED|This parameter set is not supported.|CloudHSM supports ML-DSA-44, ML-DSA-65 and ML-DSA-87.|choose one of these with --size
 """
 _COMMANDS = {
     command.verb: command
