@@ -805,6 +805,7 @@ class ClientSetups(Service):
         served_ids += sorted({edit.replaces for edit in edits if edit.replaces} - {*served_ids})
         if served_ids:
             warnings.insert(0, f"{state.host} serves {some(served_ids)} now; its applications may lose that cluster")
+            warnings += self._list_corrections(state.host, cluster, served_ids)
         return Plan(
             title=f"{title} for {cluster.cluster_id}",
             region=cluster.region,
@@ -816,6 +817,18 @@ class ClientSetups(Service):
             noun="client",
             warnings=tuple(warnings),
         )
+
+    def _list_corrections(self, host: str, cluster: Cluster, old_ids: Sequence[str]) -> Iterator[str]:
+        """The commands that move a host in the context from its old clusters to this one."""
+        for old in self.account.described():
+            if old.cluster_id in old_ids and self.use(ExpectedClients).is_listed_for(old, host):
+                others = [entry.name for entry in self.connection.context_of(old).clients if entry.name != host]
+                section = own_section(self.context, old, self.account.described)
+                remove = section.command({"clients": ",".join(others) or "[]"})
+                yield f"afterwards, to take {host} off the hosts of {old.cluster_id}: " + remove
+        if not self.connection.host_names(cluster, (host,)):
+            add = own_section(self.context, cluster, self.account.described).command({"clients": host}, add=True)
+            yield f"afterwards, to list {host} as a host of {cluster.cluster_id}: " + add
 
 
 def _check_changeable(state: ClientState) -> None:

@@ -194,7 +194,9 @@ class UserAccounts(AdminPlans):
         steps = (*_delete_steps(access, user), _check_step(access, user.name, gone=True))
         effects = ChangeEffects(user=user.name, loses=user.name, service=QuorumTopic.USER)
         plan = self._plan(cluster, access, f"delete user {user.name}", steps, effects)
-        plan = replace(plan, settings=self.use(UserSettings).after_deletion(cluster, user.name))
+        settings = self.use(UserSettings)
+        warnings = (*plan.warnings, *settings.unused_password(cluster, user.name))
+        plan = replace(plan, settings=settings.after_deletion(cluster, user.name), warnings=warnings)
         if not user.may_own_keys:
             return plan
         return add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))

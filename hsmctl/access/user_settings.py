@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.settings.hints import password_key
+from hsmctl.base.settings.hints import config_unset, password_key
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.cluster.cluster_section import section_if_needed
 from hsmctl.connection import Service
@@ -34,6 +34,17 @@ class UserSettings(Service):
         if len(remaining) == len(named):
             return None
         return self._settings(cluster, "the remaining crypto users", {"crypto_users": ",".join(remaining)})
+
+    def unused_password(self, cluster: Cluster, name: str) -> tuple[str, ...]:
+        """The advice to remove the place of a deleted user's password, unless other clusters share the setting."""
+        section = section_if_needed(self.context, cluster, self.account)
+        own = self.context.cluster.get(section.name) if section else None
+        key = f"passwords.{name}"
+        if section and own and name in own.passwords:
+            (key,) = section.settings({key: ""})
+        elif name not in self.context.passwords or len(self.account.clusters()) > 1:
+            return ()
+        return (f"afterwards, to remove the place of {name}'s password from the context: " + config_unset(key),)
 
     def _settings(self, cluster: Cluster, about: str, values: dict[str, str], *, add: bool = False) -> NewSettings:
         section = section_if_needed(self.context, cluster, self.account)

@@ -20,6 +20,8 @@ class StoredSecret(NamedTuple):
     source: Source
     is_optional: bool = False
     """Whether its place comes from a name with `{cluster}`, and this cluster need not have the user."""
+    is_for_changes: bool = False
+    """Whether checks do without it, so that a viewer's role need not be allowed to read it."""
 
 
 class StoredSecrets(Service):
@@ -47,4 +49,4 @@ class StoredSecrets(Service):
                 if source and is_stored(source):
                     shared = self.context.passwords.get(user)
                     is_optional = user.lower() not in needed and shared is not None and is_template(shared)
-                    yield StoredSecret(user, source, is_optional)
+                    yield StoredSecret(user, source, is_optional, is_for_changes=user.lower() not in needed)

@@ -18,7 +18,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, config_set
+from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, SET_PRICE, config_set
 from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -570,9 +570,7 @@ class ClusterUp(Service):
         if added_hsms <= 0:
             return ""
         if (price := self.context.price_per_hour) is None:
-            return (
-                f"{counted(added_hsms, 'HSM')}, billed by the hour; set price_per_hour in the context to see the amount"
-            )
+            return f"{counted(added_hsms, 'HSM')}, billed by the hour; " + SET_PRICE
         return f"{added_hsms * price:+.2f} USD per hour"
 
 

@@ -17,7 +17,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait, until
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, SET_PRICE, config_set
 from hsmctl.base.text_format import counted, instant, lasting
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -224,7 +224,7 @@ class Drills(Service):
         time = f"{counted(hsms, 'HSM')} for about {lasting(sum((s.usual for s in steps if s.usual), timedelta()))}"
         price = self.context.price_per_hour
         if price is None:
-            return f"{time}, at AWS's price per hour (set price_per_hour in the context to see it)"
+            return f"{time}, at AWS's price per hour; " + SET_PRICE
         return f"{time}, at {hsms * price:.2f} USD per hour"
 
     def playbook(self) -> Playbook:

@@ -21,7 +21,7 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, some
 from hsmctl.state.rules.observation import Topic
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 
@@ -134,11 +134,7 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
         return Verdict(Mark.UNREADABLE, "unknown", "Could not read the clusters")
     total = counted(len(clusters), "cluster")
     if problems:
-        affected = len({problem.cluster.cluster_id for problem in problems if problem.cluster})
-        says = counted(len(problems), "problem")
-        if affected:
-            says += f" in {affected} of {total}"
-        return Verdict(problems[0].mark, problem_word(problems[0]), says)
+        return Verdict(problems[0].mark, problem_word(problems[0]), _problem_summary(problems, total))
     if fleet.awaited:
         return Verdict(Mark.PENDING, "checking", f"Waiting for {counted(fleet.awaited, 'region')}")
     if not (clusters or fleet.account):  # AWS was not asked
@@ -153,6 +149,19 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
         return checked_earlier(passed_at)
     unchecked = sum(not fleet.is_checked(cluster) for cluster in clusters)
     return Verdict(Mark.UNPROVEN, "not checked", f"Keys of {unchecked} of {total} were not checked; press c")
+
+
+def _problem_summary(problems: Sequence[Problem], total: str) -> str:
+    """What could not be read comes first, and is not counted."""
+    unread = [problem.where for problem in problems if problem.is_unread_region]
+    known = [problem for problem in problems if not problem.is_unread_region]
+    says = counted(len(known), "problem")
+    if affected := len({problem.cluster.cluster_id for problem in known if problem.cluster}):
+        says += f" in {affected} of {total}"
+    if not unread:
+        return says
+    failure = f"Could not read AWS in {some(unread)}" if all(unread) else "Could not read AWS, so this may be outdated"
+    return f"{failure}. {says}" if known else failure
 
 
 def _users_read(cluster: Cluster, fleet: FleetState) -> bool:

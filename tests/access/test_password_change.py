@@ -695,3 +695,18 @@ def test_a_refused_password_is_set_only_with_a_confirmation(tmp_path: Path, verb
     assert vault.password("crypto_user") == Secret(LEAKED)
     vault.run(f"user {verb} crypto_user --confirm {world.CLUSTER[-6:]}")
     assert vault.password("crypto_user") == vault.storage("crypto_user").read()
+
+
+def test_a_deletion_says_how_to_remove_the_place_of_the_password(tmp_path: Path) -> None:
+    vault = Vault(tmp_path, "file")
+    ran = hsmctl(vault, "user", "delete", "crypto_user", "--dry-run", context=vault.context, folder=tmp_path / "state")
+    assert "hsmctl config unset passwords.crypto_user" in ran.out + ran.err
+
+
+@pytest.mark.parametrize(("user", "level"), [("admin", "unknown"), ("crypto_user", "bad")])
+def test_doctor_skips_a_denied_password_that_checks_do_not_need(tmp_path: Path, user: str, level: str) -> None:
+    vault = Vault(tmp_path, "ssm")
+    vault.stored.error = "AccessDeniedException"
+    context = replace(vault.context, passwords={user: vault.source(user)})
+    ran = hsmctl(vault, "doctor", "-o", "json", context=context, folder=tmp_path / "state")
+    assert [row["level"] for row in ran.document["data"] if row["what"] == "passwords"] == [level]

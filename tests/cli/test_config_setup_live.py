@@ -108,6 +108,11 @@ def test_an_interrupted_setup_goes_on_and_tries_no_password_unasked(path):
     assert result.checks[0].all_keys
 
 
+def test_a_host_that_cannot_be_reached_leads_back_to_the_choice(path):
+    set_up(("Which", "127.0.0.1:1"), ("Which", "1"), ("ops_cu", "skip"), ("billing", "skip"))
+    assert [client.name for client in read(path)["prod"].clients] == ["app1"]
+
+
 def test_a_missing_permission_costs_the_proposal_of_hosts(path):
     denial = NetworkFailure(action="ec2:DescribeNetworkInterfaces", why="denied", denied=True)
     network = SimpleNamespace(calls=0, read=lambda _: denial, instance_names=lambda *_: denial)

@@ -109,7 +109,8 @@ def sign(world: CaWorld, key: str, *more: str) -> Ran:
 @pytest.mark.parametrize("label", KEYS)
 def test_a_key_on_the_token_signs_and_openssl_verifies_it(world: CaWorld, label: str) -> None:
     world.verified()
-    assert sign(world, label, "--ca-cert", f"{label}.crt").code == 0
+    signing = sign(world, label, "--ca-cert", f"{label}.crt")
+    assert (signing.code, ".customer_ca " in signing.err) == (0, True)
     Path("signed.pem").write_text(world.ceremonies.documents[CLUSTER, "signed.pem"])
     signed = x509.load_pem_x509_certificate(Path("signed.pem").read_bytes())
 

@@ -160,7 +160,7 @@ async def test_a_failed_refresh_blanks_nothing() -> None:
         world.plane.error = Unreachable("DescribeClusters", "throttled", "try again in a minute")
         world.clock.sleep(42)
         await stage.press("r")
-        await stage.sees("DescribeClusters: throttled")
+        await stage.sees("DescribeClusters: throttled", "Could not read AWS")
         await stage.sees_line("ACTIVE", "no differences")
         await stage.sees_line("42 s")
 

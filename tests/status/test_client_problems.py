@@ -294,3 +294,15 @@ def test_a_host_that_cannot_connect_is_not_hidden_by_the_next():
     assert status.code == 6
     assert "next: hsmctl client check app1" in status.out
     assert "next: hsmctl client check app1" in typed("sync check").out
+
+
+def test_switching_a_host_says_how_to_move_it_in_the_context():
+    world = healthy()
+    hsms = tuple(replace(hsm, address=f"10.7.7.{number}") for number, hsm in enumerate(three_hsms().hsms, 1))
+    other = replace(three_hsms(), cluster_id="cluster-c2c3c4c5c6c", tags={}, hsms=hsms)
+    world.plane.held[other.cluster_id] = other
+    sections = {CLUSTER: ClusterEntry(clients=("app1",)), other.cluster_id: ClusterEntry(clients=())}
+    line = f"client configure app1 --cluster {other.cluster_id} --dry-run"
+    ran = hsmctl(world, *line.split(), context=replace(world.context, cluster=sections))
+    assert f"hsmctl config set cluster.{CLUSTER}.clients '[]'" in ran.out + ran.err
+    assert f"hsmctl config set cluster.{other.cluster_id}.clients app1 --add" in ran.out + ran.err

@@ -304,6 +304,7 @@ def _context(session: Session) -> CheckResult:
 def _secrets(session: Session) -> Iterator[CheckResult]:
     """The stored passwords. Those of a cluster that is not activated are yet to be written."""
     from hsmctl.app.stored_secrets import StoredSecrets
+    from hsmctl.aws.errors import IamDenial
 
     connection = session.connection
     clusters: Sequence[Cluster] = ()
@@ -313,7 +314,10 @@ def _secrets(session: Session) -> Iterator[CheckResult]:
     activated = [cluster for cluster in clusters if cluster.state in (ClusterState.ACTIVE, ClusterState.DEGRADED)]
     errors = connection.use(StoredSecrets).read_all(activated)
     for secret, error in errors.items():
-        if error is not None:
+        if isinstance(error, IamDenial) and secret.is_for_changes:
+            says = f"skipped that of {secret.owner}, which this role may not read and checks do not need"
+            yield CheckResult(level=FindingLevel.UNKNOWN, what="passwords", says=says)
+        elif error is not None:
             level = FindingLevel.WARN if secret.is_optional else FindingLevel.BAD
             says = f"that of {secret.owner} cannot be read: {error}"
             yield CheckResult(level=level, what="passwords", says=says, next_step=error.hint or None)

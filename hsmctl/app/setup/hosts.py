@@ -140,8 +140,27 @@ class HostSetup:
         if not candidates:
             about = f"Users and keys are read through a host with cloudhsm-cli. None was found for {title(cluster)}."
             question = Question(text=f"SSH name of such a host, or {LOCAL}", about=about, several=True)
-        for text in filter(None, self._conversation.ask(question).split(",")):
-            self._add(_chosen(text, candidates), [cluster])
+        while answer := self._conversation.ask(question):
+            are_found = [self._add_typed(_chosen(text, candidates), cluster) for text in answer.split(",") if text]
+            if all(are_found) and self.speaker(cluster):
+                return
+            question = replace(question, default="")
+
+    def _add_typed(self, candidate: _Candidate, cluster: Cluster) -> bool:
+        """Returns False for a name that neither AWS nor ssh knows; nothing is kept of it, because it may be a typo."""
+        if candidate.source or candidate.name in self._connection.consoles.names():
+            self._add(candidate, [cluster])
+            return True
+        try:
+            self._add_with_login(candidate, candidate.destination)
+        except Interrupted:
+            raise
+        except HsmctlError as error:
+            self._conversation.fail(error)
+            self._draft.drop()
+            return False
+        self._assign(candidate.name, self._served[candidate.name] or [cluster])
+        return True
 
     def _add(self, candidate: _Candidate, meant_for: Sequence[Cluster]) -> None:
         """Add a host that was chosen; without a login it is kept for the checks of the network."""

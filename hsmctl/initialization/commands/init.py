@@ -333,7 +333,8 @@ def sign(session: Session, cluster: str | None, authority: dict[str, str], break
     begin(session, ChangeOptions(break_glass=break_glass))
     selected = _selected(session, cluster)
     session.connection.use(Initializations).sign(selected, authority)
-    return _show(session, selected)
+    settings = session.connection.use(NewClusterSettings).missing(selected, authority=authority)
+    return _show(session, selected, (settings.advice,) if settings else ())
 
 
 @verb("submit", "hsmctl cluster init submit --confirm 3d4e5f", "hsmctl cluster init submit --dry-run")
@@ -378,7 +379,7 @@ def _selected(session: Session, cluster: str | None) -> Cluster:
     return selected
 
 
-def _show(session: Session, cluster: Cluster) -> int:
+def _show(session: Session, cluster: Cluster, warnings: tuple[str, ...] = ()) -> int:
     """Show how far the initialization is; exit 1 if the cluster is at risk."""
     service = session.connection.use(Initializations)
     progress = service.standing(cluster)
@@ -387,7 +388,7 @@ def _show(session: Session, cluster: Cluster) -> int:
         cluster, initialization, progress, service.connection.initializations.transcript(cluster.cluster_id)
     )
     code = ExitCode.NO if progress.critical else ExitCode.OK
-    return session.show(STATUS, row, region=cluster.region, code=code)
+    return session.show(STATUS, row, region=cluster.region, code=code, warnings=warnings)
 
 
 def _initialization_row(

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.settings.hints import HOST, set_client
+from hsmctl.base.settings.hints import HOST, INSTANCE, set_client
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFinding, unread
@@ -78,8 +78,10 @@ def client_after(client: ClientFacts, cluster: Cluster, zone: str, left: Sequenc
             Command("net explain", cluster=SAME_CLUSTER),
         )
     else:
-        limit = "" if client.place else "; AZ and network not checked (set source for this client in the context)"
-        yield RecoveryFinding(topic, OK, f"configured to continue with {counted(len(sure), 'HSM')}{limit}")
+        says = f"configured to continue with {counted(len(sure), 'HSM')}"
+        if not client.place:
+            says += "; to check its AZ and network too: " + set_client(client.name, source=INSTANCE)
+        yield RecoveryFinding(topic, OK, says)
 
 
 def _stopped(name: str, entries: dict[str, ConfiguredCluster], reached: Sequence[Hsm]) -> tuple[str, str] | None:

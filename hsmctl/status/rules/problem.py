@@ -189,6 +189,11 @@ class Problem:
         """Its sign in tables and screens."""
         return self.severity.graded_mark(self.grade)
 
+    @property
+    def is_unread_region(self) -> bool:
+        """Whether it only says that the clusters of a region, or their status, could not be read."""
+        return self.cluster is None and self.topic is StatusTopic.STATE and self.cause is Cause.UNREAD
+
     def concerns(self, hsm_id: str) -> bool:
         """Whether its sign is also that of this HSM: it names the HSM, or no HSM could be read."""
         hides_every_hsm = self.topic is StatusTopic.HSM and self.cause is Cause.UNREAD
