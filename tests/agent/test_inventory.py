@@ -228,6 +228,6 @@ def test_deleted_objects_are_left_out_and_a_removed_token_is_an_error(asking: As
     session = module.open(slot.slot_id)
     whole = [key for batch in module.batches(session) for key in batch]
     assert [key for batch in Going(MODULE).batches(session) for key in batch] == whole
-    with pytest.raises(Refused, match="lost its objects"):
+    with pytest.raises(Refused, match="objects vanished"):
         list(Gone(MODULE).batches(session))
     module.close(session)

@@ -94,19 +94,19 @@ def test_the_policy_is_printed_as_iam_json(role: PolicyRole, tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("backup", "may delete any backup, and share it"),
-        ("backup --tag team", "may delete any backup with the tag team, and share it"),
-        ("drill", "may give any cluster the tag hsmctl:drill and then delete it"),
-        ("drill --tag team", "may delete any HSM, any backup"),
-        ("scaler --only cluster-a2b3c4d5e6f", "may delete any HSM"),
-        ("provisioner --in eu-central-1", "may delete any HSM"),
+        ("backup", "allows deleting any backup, and sharing it"),
+        ("backup --tag team", "allows deleting any backup with the tag team, and sharing it"),
+        ("drill", "allows giving any cluster the tag hsmctl:drill and then deleting it"),
+        ("drill --tag team", "allows deleting any HSM, backup"),
+        ("scaler --only cluster-a2b3c4d5e6f", "allows deleting any HSM"),
+        ("provisioner --in eu-central-1", "allows deleting any HSM"),
         ("break-glass --only cluster-a2b3c4d5e6f", "--only does not limit which backups"),
         ("kms --in eu-central-1", "every key store"),
         ("viewer --only cluster-a2b3c4d5e6f", ""),
         ("scaler", ""),
     ],
 )
-def test_a_role_that_may_do_more_than_expected_says_so(words: str, said: str, tmp_path: Path) -> None:
+def test_a_policy_that_allows_more_than_expected_says_so(words: str, said: str, tmp_path: Path) -> None:
     ran = hsmctl(World(), "iam", "policy", *words.split(), folder=tmp_path)
     assert json.loads(ran.out)["Statement"]
     assert said in ran.err

@@ -221,7 +221,7 @@ def test_ecdh(world):
         ("decrypt aes in --algorithm aes-ctr", ExitCode.CONFLICT, "base64 text"),
         ("sign rsa in --salt-length 0", ExitCode.USAGE, "only for rsa-pss"),
         ("sign rsa in --algorithm rsa-pss --salt-length 223", ExitCode.USAGE, "0 to 222"),
-        ("sign rsa in --algorithm rsa-pss --mgf-hash sha1", REFUSED, "same hash for the mask"),
+        ("sign rsa in --algorithm rsa-pss --mgf-hash sha1", REFUSED, "(MGF1) must use the same hash"),
         ("sign rsa /dev/zero --prehashed", ExitCode.USAGE, "invalid digest"),
         ("sign rsa /dev/zero --timeout 20ms", ExitCode.UNKNOWN, "timed out"),
         ("mac rsa in", ExitCode.CONFLICT, "it is a private-key"),
