@@ -295,7 +295,7 @@ class Assumptions:
             console.login(login, Role.ADMIN) as session,
         ):
             keys, _ = session.keys(verbose=False)
-        expected = listing.scope.listed_keys if listing.scope.complete else listing.counted_keys
+        expected = listing.scope.listed_keys if listing.scope.complete else listing.count.keys
         if expected is None:
             return _not_tested("the number of all keys is unknown; see metrics")
         if len(keys) < expected:

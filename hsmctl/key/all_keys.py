@@ -26,6 +26,7 @@ from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.key_count import KeyCount
 from hsmctl.sync.rules.key_listing import KeyListing
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.replicas import NoLibrary
@@ -77,7 +78,8 @@ class AllKeyListings(Service):
         try:
             reported = self._reported(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
         except HsmctlError as error:
-            return replace(visible_keys(listing, self.counted_keys(listing)), reports=_not_reported(error))
+            counted_keys = self.count(listing).beside(listing.inventory.key_count)
+            return replace(visible_keys(listing, counted_keys), reports=_not_reported(error))
         return with_reported_keys(listing, reported)
 
     def _without_token(self, replica: Replica, error: HsmctlError, deadline: float, *, may_prompt: bool) -> AllKeys:
@@ -111,12 +113,12 @@ class AllKeyListings(Service):
         )
         return within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
 
-    def counted_keys(self, listing: Listing) -> int | None:
+    def count(self, listing: Listing) -> KeyCount:
         """AWS's count, if the token has told none and the context reaches AWS."""
         if listing.inventory.total is None and not has_only_tokens(self.context):
             with suppress(HsmctlError):
-                return self.use(KeyListings).counted_keys(self._cluster(listing.replica))
-        return None
+                return self.use(KeyListings).count(self._cluster(listing.replica))
+        return KeyCount()
 
     def _cluster(self, replica: Replica) -> Cluster:
         return self.account.anywhere(replica.cluster_id)
@@ -142,7 +144,7 @@ def with_reported_keys(listing: Listing, reported: KeyListing) -> AllKeys:
     scope = token_scope(
         inventory,
         reported.unlisted,
-        counted_keys=reported.counted_keys,
+        counted_keys=reported.count.beside(joined.key_count),
         listed_by=reported.listed_by,
         further_keys=joined.key_count - inventory.key_count,
     )

@@ -142,7 +142,7 @@ class KmsKeyReader(Service):
             connected = len(console.hsms())
         references = {key.label: key.reference for key in keys if is_kms_label(key.label)}
         # AWS does not say whether an admin lists the keys of other users; a backing key or the count shows that.
-        lists_all = bool(references) or self.use(KeyListings).counted_keys(cluster) == len(keys)
+        lists_all = bool(references) or self.use(KeyListings).count(cluster).beside(len(keys)) == len(keys)
         gaps = {
             f"{console.host} is connected to {counted(connected, 'HSM')} only": connected < cluster.member_count,
             f"the cluster listed {len(keys)} of {total} keys": total not in (None, len(keys)),

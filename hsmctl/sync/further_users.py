@@ -97,7 +97,7 @@ class FurtherUsers:
         listed_by = list(dict.fromkeys(user for _, inventory in inventories for user in inventory.users))
         logins = self._logins.get(cluster_id, ListingLogins((), KeyListing()))
         totals = [inventory.total for _, inventory in inventories if inventory.total is not None]
-        counted_keys = max(totals, default=logins.left_out.counted_keys)
+        counted_keys = max(totals, default=logins.left_out.count.beside(listed_keys))
         if cluster_id not in self._has_user_list:
             return KeyScope.of(listed_keys, listed_by, None, counted_keys)
         why = "another side of the comparison did not list this user's keys"
@@ -149,8 +149,8 @@ class FurtherUsers:
         leaves_out = {other.user for other in logins.left_out.unlisted} - self._users_of(cluster_id)
         if not leaves_out or self._connection.context.conveniences.hsms_are_tokens:
             return logins
-        counted_keys = self._listings.counted_keys(self._connection.account.anywhere(cluster_id), deadline=deadline)
-        return replace(logins, left_out=replace(logins.left_out, counted_keys=counted_keys))
+        count = self._listings.count(self._connection.account.anywhere(cluster_id), deadline=deadline)
+        return replace(logins, left_out=replace(logins.left_out, count=count))
 
     def _read_named(self, cluster_id: str) -> ListingLogins:
         """The logins of the further users that a cluster's settings name."""

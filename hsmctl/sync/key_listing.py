@@ -25,6 +25,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.key_count import KeyCount, keeps_changing
 from hsmctl.sync.rules.key_listing import KeyListing
 from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.second_listing import listed_again
@@ -84,7 +85,7 @@ class KeyListings(Service):
         with self.connection.console.open(cluster.cluster_id, host) as console:
             logins = self.logins(cluster.cluster_id, console.users(), may_prompt=may_prompt, first=first, only=only)
             listing = self.through(console, logins, deadline=deadline)
-        return replace(listing, counted_keys=self.counted_keys(cluster, metrics, deadline))
+        return replace(listing, count=self.count(cluster, metrics, deadline))
 
     def logins(
         self,
@@ -178,10 +179,8 @@ class KeyListings(Service):
                 listing = listing.with_error(user, outcome.value.later_error)
         return listing
 
-    def counted_keys(
-        self, cluster: Cluster, metrics: RecentMetrics | None = None, deadline: float | None = None
-    ) -> int | None:
-        """AWS's count of token keys on the fullest HSM; None unless every ACTIVE HSM has a recent one."""
+    def count(self, cluster: Cluster, metrics: RecentMetrics | None = None, deadline: float | None = None) -> KeyCount:
+        """AWS's count of token keys; unknown unless every ACTIVE HSM has a recent one."""
         hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         read = partial((metrics or RecentMetrics(self.connection, [cluster])).samples, KEY_METRIC, hsm_ids)
         until = self.clock.monotonic() + _COUNT_SECONDS
@@ -189,8 +188,8 @@ class KeyListings(Service):
             samples = within(read, "CloudWatch", clock=self.clock, deadline=min(until, deadline or until))
             counts = latest(recent(samples, self.clock.now()))
             if counts and len(counts) == len(hsm_ids):
-                return max(counts.values())
-        return None
+                return KeyCount(max(counts.values()), keeps_changing(samples.values()))
+        return KeyCount()
 
     def _skipped(
         self, cluster_id: str, name: str, *, is_named: bool, may_prompt: bool, only: Collection[str] | None

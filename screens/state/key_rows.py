@@ -232,7 +232,7 @@ def read_reports(connection: Connection, listing: Listing) -> CliListing:
     if not reported.listed_by:
         raise reported.errors[login.user.lower()]
     if reported.unlisted:
-        reported = replace(reported, counted_keys=connection.use(AllKeyListings).counted_keys(listing))
+        reported = replace(reported, count=connection.use(AllKeyListings).count(listing))
     return CliListing(reported, connected)
 
 

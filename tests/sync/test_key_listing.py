@@ -11,6 +11,7 @@ from support.world import CLUSTER, HSMS, World
 from hsmctl.base.errors import Interrupted, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.key_count import KeyCount
 from hsmctl.sync.rules.key_listing import KeyListing
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
@@ -149,7 +150,7 @@ def test_without_counts_the_other_users_are_named(world, tmp_path):
 
 
 def test_a_listing_that_lacks_announced_keys_is_incomplete_whatever_the_count():
-    scope = replace(KeyListing().with_keys("billing", KEYS[1:3], missed_keys=1), counted_keys=2).scope
+    scope = replace(KeyListing().with_keys("billing", KEYS[1:3], missed_keys=1), count=KeyCount(2)).scope
     assert not scope.complete
     assert scope.failures == ("billing: only 2 of 3 keys were listed",)
 

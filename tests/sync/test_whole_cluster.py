@@ -126,6 +126,17 @@ def test_a_user_need_not_be_listed_if_counts_show_no_other_keys(world):
     assert world.run("sync check --require-keys", world.context()).code == 6
 
 
+@pytest.mark.parametrize("line", ["sync check", "key list --all-users", "key inventory"])
+def test_a_changing_count_that_equals_the_listing_does_not_show_that_a_user_has_no_keys(world, line):
+    world.estate.keys = dict.fromkeys(HSMS, (2.0, 2.0, 2.0))
+    steady = world.run(line, world.context())
+    assert "all 2 keys" in steady.out + steady.err
+    world.estate.keys = dict.fromkeys(HSMS, (2.0, 3.0, 2.0))
+    busy = world.run(line, world.context())
+    assert "all 2 keys" not in busy.out + busy.err
+    assert "The keys of payments were" in busy.out + busy.err
+
+
 def test_the_user_of_kms_is_accepted_and_named(world):
     hold_keys(world, *world.keys_of_cli, owned_key(4, "kms", "kmsuser"))
     ran = world.run("sync check --require-keys", world.context("payments", "kmsuser"))

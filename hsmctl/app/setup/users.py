@@ -77,7 +77,7 @@ class UserSetup:
 
     def _tell_what_is_there(self, names: Sequence[str]) -> None:
         users = f"{counted(len(names), 'crypto user')}{': ' if names else ''}{some(names)}"
-        keys = self._connection.use(KeyListings).counted_keys(self._cluster)
+        keys = self._connection.use(KeyListings).count(self._cluster).keys
         what = users if keys is None else f"{counted(keys, 'key')} and {users}"
         self._conversation.dialog.tell(Mark.REPORTED, f"{title(self._cluster)} has {what}")
 

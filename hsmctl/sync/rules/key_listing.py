@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.sync.rules.key_count import KeyCount
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
 
@@ -26,13 +27,13 @@ class KeyListing:
     """What failed, by user; also for a user that the context names and the cluster does not have."""
     missed_keys: int = 0
     """How many keys the cluster announced to these users and did not list."""
-    counted_keys: int | None = None
-    """AWS's count of token keys on the fullest HSM; None if it is unknown."""
+    count: KeyCount = field(default_factory=KeyCount)
 
     @property
     def scope(self) -> KeyScope:
         """What the listing covers."""
-        return KeyScope.of(sum(key.token for key in self.keys), self.listed_by, self.unlisted, self.counted_keys)
+        listed_keys = sum(key.token for key in self.keys)
+        return KeyScope.of(listed_keys, self.listed_by, self.unlisted, self.count.beside(listed_keys))
 
     def with_keys(self, user: str, keys: Sequence[ReportedKey], missed_keys: int = 0) -> KeyListing:
         """The listing with the keys of one more user. A public key may show its owner only to that owner."""

@@ -28,6 +28,7 @@ from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser
+from hsmctl.sync.rules.key_count import KeyCount, keeps_changing
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedUser
 
 KEY_METRIC = "HsmKeysTokenOccupied"
@@ -356,8 +357,11 @@ class ClusterEvidence:
         if self.keys is None:
             return None
         counts = self.counts.get(KEY_METRIC, {})
-        counted_keys = max(counts.values()) if counts and counts.keys() >= {*self.active} else None
-        return KeyScope.of(sum(key.token for key in self.keys), self.as_users, self.unlisted, counted_keys)
+        count = KeyCount()
+        if counts and counts.keys() >= {*self.active}:
+            count = KeyCount(max(counts.values()), keeps_changing(self.series.get(KEY_METRIC, {}).values()))
+        listed_keys = sum(key.token for key in self.keys)
+        return KeyScope.of(listed_keys, self.as_users, self.unlisted, count.beside(listed_keys))
 
     @property
     def missing_keys(self) -> tuple[ReportedKey, ...]:

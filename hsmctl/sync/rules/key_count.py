@@ -1,0 +1,34 @@
+"""AWS's count of a cluster's token keys, which is some minutes older than any listing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+
+from hsmctl.aws.metrics import Sample
+from hsmctl.cluster.rules.count_gaps import SETTLED
+
+
+@dataclass(frozen=True, slots=True)
+class KeyCount:
+    """The count on the fullest HSM; `keys` is None if it is unknown."""
+
+    keys: int | None = None
+    is_changing: bool = False
+
+    def beside(self, listed_keys: int) -> int | None:
+        """The count to compare a listing with. One that keeps changing equals the listing only by chance."""
+        if self.is_changing and self.keys == listed_keys:
+            return None
+        return self.keys
+
+
+def keeps_changing(series: Iterable[Sequence[Sample]]) -> bool:
+    """Whether the count of an HSM has changed more than once in its last 15 minutes."""
+    for samples in series:
+        values = [sample.value for sample in samples if samples[-1].at - sample.at <= SETTLED]
+        changes = sum(earlier != later for earlier, later in pairwise(values))
+        if changes > 1:
+            return True
+    return False
