@@ -25,7 +25,7 @@ _CHAPTERS = {
     "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "monitoring", "troubleshooting"),
     "Administration": ("changes", "client-hosts", "users", "recovery", "posture", "security"),
     "Applications": ("integrations", "kms"),
-    "Reference": ("commands", "configuration", "output", "limits", "figures", "maintaining"),
+    "Reference": ("glossary", "commands", "configuration", "output", "limits", "figures", "maintaining"),
 }
 """The order in which pages are listed."""
 
