@@ -31,12 +31,13 @@ def add_key_checks(plan: Plan, user: str, listing: KeyListing) -> Plan:
             fix="delete them first; see " + Command("key list", cluster=SAME_CLUSTER, options={"--crypto-user": user}),
         )
         preconditions += (refusal,)
-    elif unlisted is None or scope.complete:
+    elif unlisted is None:
         preconditions += (owns_none,)
     else:
-        warnings += (
-            f"CloudHSM refuses the deletion if {user} owns keys, which is unknown: {unlisted.why}. {scope.line}",
-        )
+        counts = scope.line
+        if scope.complete:
+            counts = "CloudWatch counts no unlisted key, but its counts lack the keys of the last minutes."
+        warnings += (f"CloudHSM refuses the deletion if {user} owns keys, which is unknown: {unlisted.why}. {counts}",)
     if shared:
         warnings += (f"applications that log in as {user} lose {counted(len(shared), 'shared key')}: {some(shared)}",)
     return replace(plan, preconditions=preconditions, warnings=warnings)

@@ -135,3 +135,10 @@ def test_the_deletion_of_a_user_names_the_shared_keys_that_it_loses(world, tmp_p
     ran = run(world, tmp_path, "user delete crypto_user --dry-run")
     assert "crypto_user owns no keys" in ran.out
     assert "lose 1 shared key: invoices" in ran.out + ran.err
+
+
+def test_counts_do_not_show_that_an_unlisted_user_owns_no_keys(world, tmp_path):
+    world.estate.keys = dict.fromkeys(world.estate.keys, (3.0,))  # from before the key of payments was created
+    ran = run(world, tmp_path, "user delete payments --dry-run", "billing")
+    assert "owns no keys" not in ran.out
+    assert "its counts lack the keys of the last minutes" in " ".join((ran.out + ran.err).split())
