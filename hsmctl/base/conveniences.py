@@ -19,6 +19,8 @@ class Conveniences:
     """
     counts_span: timedelta = timedelta(hours=1)
     """The period whose counts of keys are compared before an HSM is deleted."""
+    late_counts: bool = True
+    """Whether counts arrive minutes late. An idle lab measures when it is asked."""
     replication_grace: timedelta = timedelta(minutes=15)
     """How long a new key may take to reach every HSM."""
     free_reads: bool = False
@@ -40,6 +42,7 @@ OF_THE_LAB = Conveniences(
     poll_seconds=0.05,
     request_grace_seconds=90.0,
     counts_span=timedelta(seconds=150),  # the last value is enough, and that is up to two minutes old
+    late_counts=False,
     replication_grace=timedelta(0),
     free_reads=True,
     hsms_are_tokens=True,

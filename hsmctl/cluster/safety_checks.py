@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime, timedelta
+from functools import partial
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, Hsm, HsmState
@@ -10,6 +12,8 @@ from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.progress import PROGRESS
+from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Reader
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
@@ -20,7 +24,7 @@ from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules import safety_checks
 from hsmctl.cluster.rules.count_gaps import latest, latest_together, recent
-from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER, Removal, removal_of
+from hsmctl.cluster.rules.safety_checks import AWAITS_COUNTS, LAST_COPY_WAIVER, Removal, removal_of
 from hsmctl.connection import Service
 
 T = TypeVar("T")
@@ -32,6 +36,7 @@ KEY_COUNT_METRIC = "HsmKeysTokenOccupied"
 """The metric that counts token keys on an HSM (user guide, hsm-metrics-cw)."""
 UNHEALTHY = "HsmUnhealthy"
 
+_NEW_COUNTS_WITHIN = timedelta(minutes=10)
 _ALWAYS = (SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES)
 _WITH_KEYS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
 _BEFORE_LAST_HSM = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
@@ -64,7 +69,8 @@ class SafetyChecks(Service):
 
     def readers(self) -> Mapping[str, Reader]:
         """The readers that repeat each check before a step; higher areas add those for keys and network paths."""
-        return {str(key): self._recheck for key in SafetyCheck if key not in _CHECKED_ELSEWHERE}
+        recheck = partial(self._recheck, self.clock.now())
+        return {str(key): recheck for key in SafetyCheck if key not in _CHECKED_ELSEWHERE}
 
     def counts(self, cluster: Cluster) -> Precondition:
         """Check that all ACTIVE HSMs hold the same number of token keys, apart from those on their way."""
@@ -92,8 +98,8 @@ class SafetyChecks(Service):
         unhealthy = self.unhealthy(cluster)
         return isinstance(unhealthy, Ok) and hsm.hsm_id in unhealthy.value
 
-    def _recheck(self, precondition: Precondition, results: StepResults) -> Precondition:
-        """Check the precondition again."""
+    def _recheck(self, started: datetime, precondition: Precondition, results: StepResults) -> Precondition:
+        """Check the precondition again, for an operation that was started or resumed at this time."""
         clusters = self.plane.clusters([results["cluster_id"]])
         if not clusters:
             raise Conflict(
@@ -104,12 +110,35 @@ class SafetyChecks(Service):
         key = SafetyCheck(precondition.key)
         removal = removal_of(precondition.inputs)
         samples: Outcome[Samples] = Ok({})
+        late_ids: Sequence[str] = ()
         if key in _WITH_KEYS and len(safety_checks.existing_hsms(clusters[0])) > 1:
-            samples = self._key_counts(clusters[0])
-        rechecked = self._checked(key, clusters[0], removal, samples, {})
+            if AWAITS_COUNTS in precondition.inputs:
+                samples, late_ids = self._await_counts(clusters[0], started)
+            else:
+                samples = self._key_counts(clusters[0])
+        rechecked = safety_checks.with_old_counts(self._checked(key, clusters[0], removal, samples, {}), late_ids)
         if rechecked.waiver == LAST_COPY_WAIVER and precondition.waiver != LAST_COPY_WAIVER:
             return rechecked  # the reason was given for unknown counts
+        if rechecked.unknown:
+            return rechecked.waived_by(precondition.waived or precondition.inputs.get(AWAITS_COUNTS, ""))
         return rechecked.waived_by(precondition.waived)
+
+    def _await_counts(self, cluster: Cluster, since: datetime) -> tuple[Outcome[Samples], Sequence[str]]:
+        """The key counts once each working HSM has one from after `since`, and the HSMs that had none in time."""
+        working_ids = {hsm.hsm_id for hsm in cluster.active_hsms}
+        unhealthy = self.unhealthy(cluster)
+        if isinstance(unhealthy, Ok):
+            working_ids -= unhealthy.value
+        deadline = self.clock.monotonic() + _NEW_COUNTS_WITHIN.total_seconds()
+        while True:
+            samples = self._key_counts(cluster)
+            if isinstance(samples, Failed):
+                return samples, ()
+            late_ids = safety_checks.counted_before(since, working_ids, samples.value, self.clock.now())
+            if not late_ids or self.clock.monotonic() >= deadline:
+                return samples, late_ids
+            PROGRESS.debug("waiting for CloudWatch to count the keys of %s again", counted(len(late_ids), "HSM"))
+            self.clock.sleep(max(1.0, self.connection.poll_interval))
 
     def _checked(
         self, key: SafetyCheck, cluster: Cluster, removal: Removal, samples: Outcome[Samples], waivers: Waivers

@@ -18,7 +18,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import deletions_from
-from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER, has_keys
+from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER, awaiting_new_counts, has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.user import HsmUser
@@ -74,7 +74,10 @@ class RemovalCheck(Service):
         for step in plan.steps:
             if step in deletions:
                 inputs = LastCopyInputs(leaving=_leaving(step, plan), unchecked_reason=unchecked_reason)
-                steps.append(_with_check(step, no_last_copy(cluster.cluster_id, risks, inputs)))
+                checked_step = _with_check(step, no_last_copy(cluster.cluster_id, risks, inputs))
+                if risks.rests_on_counts and self.context.conveniences.late_counts:
+                    checked_step = _with_new_counts(checked_step, unchecked_reason)
+                steps.append(checked_step)
             else:
                 steps.append(step)
         return replace(plan, steps=tuple(steps)).waiving({LAST_COPY_WAIVER: last_copy_reason})
@@ -156,6 +159,7 @@ class _Search:
             unlisted_owners=report.evidence.unlisted_owners,
             owners_to_list=self._owners_to_list(at_risk, copies, report.evidence),
             obstacle=self._obstacle,
+            rests_on_counts=bool(not self._lists_keys or self._failure or report.evidence.unlisted_owners),
         )
 
     def _check(self) -> CoverageReport:
@@ -264,6 +268,15 @@ def _leaving(step: Step, plan: Plan) -> tuple[str, ...]:
 
 def _with_check(step: Step, check: Precondition) -> Step:
     return replace(step, preconditions=(*step.preconditions, check))
+
+
+def _with_new_counts(step: Step, unchecked_reason: str) -> Step:
+    """The step whose comparison of counts waits for new ones; the check for a last copy follows it."""
+    checks = list(step.preconditions)
+    for index, check in enumerate(checks):
+        if check.key == SafetyCheck.MOST_KEYS:
+            checks[index] = awaiting_new_counts(check, unchecked_reason)
+    return replace(step, preconditions=tuple(checks))
 
 
 def _upgraded(step: Step, plan: Plan) -> Step:

@@ -19,6 +19,7 @@ from hsmctl.app.plans import playbook_of, with_guards
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Conflict, ExitCode, Unreachable
 from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.reported import ReportedKey
@@ -468,3 +469,49 @@ def test_late_counts_do_not_show_that_a_user_of_the_removed_hsm_is_still_on_anot
     world.estate.free_users |= {A: (1019.0, 1019.0), B: (1019.0, 1019.0), C: (1020.0, 1020.0)}
     refused = planned(world, world.context, f"hsm remove {A}")
     assert (refused.code, "user repair bob" in refused.out) == (ExitCode.CONFLICT, True)
+
+
+def has_an_unlisted_key(world):
+    for users in world.consoles.cluster.users.values():
+        users["audit"] = users[USER]
+    world.estate.keys = dict.fromkeys(HSMS, (2.0,) * 20)
+
+
+def test_a_dry_run_says_that_newer_counts_are_still_to_be_checked(world, stored):
+    assert "still to be checked" not in planned(world, stored, f"hsm remove {SICK}").out
+    has_an_unlisted_key(world)
+    ran = planned(world, stored, f"hsm remove {SICK}")
+    assert (ran.code, "still to be checked" in ran.out) == (0, True)
+    idle_lab = replace(stored, kind=ContextKind.LAB)
+    assert "still to be checked" not in planned(world, idle_lab, f"hsm remove {SICK}").out
+
+
+@pytest.mark.parametrize("waivers", [{}, {SafetyCheck.COUNTS: "test"}])
+def test_a_deletion_waits_for_counts_that_show_the_loss_of_an_unlisted_key(world, stored, tmp_path, waivers):
+    has_an_unlisted_key(world)
+    connection = world.hsmctl(stored, folder=tmp_path)
+    plan = removal(connection, waivers)
+    sleep = world.clock.sleep
+
+    def count_the_loss(seconds):
+        world.estate.keys.update({hsm_id: (2.0,) * 19 + (1.0,) for hsm_id in HSMS if hsm_id != SICK})
+        sleep(seconds)
+
+    world.clock.sleep = count_the_loss
+    world.estate.now = world.clock.now
+    with pytest.raises(Conflict, match="holds more token keys"):
+        run(connection, plan)
+
+
+def test_counts_that_stay_older_than_the_deletion_need_allow_unequal(world, stored, tmp_path):
+    has_an_unlisted_key(world)
+    connection = world.hsmctl(stored, folder=tmp_path)
+    world.estate.now = lambda: NOW
+    with pytest.raises(Conflict, match="newer than the start"):
+        run(connection, removal(connection))
+    world.estate.now = world.clock.now
+    plan = removal(connection, {SafetyCheck.COUNTS: "test"})
+    stopped_at = world.clock.now() + timedelta(seconds=30)
+    world.estate.now = lambda: stopped_at
+    run(connection, plan)
+    assert SICK not in [member.hsm_id for member in world.plane.held[CLUSTER].active_hsms]

@@ -108,7 +108,10 @@ class Context:
             conveniences = replace(conveniences, joins_groups=False)
         if self.workload:  # copies take time, and counts can be late
             conveniences = replace(
-                conveniences, counts_span=ORDINARY.counts_span, replication_grace=ORDINARY.replication_grace
+                conveniences,
+                counts_span=ORDINARY.counts_span,
+                late_counts=True,
+                replication_grace=ORDINARY.replication_grace,
             )
         return conveniences
 

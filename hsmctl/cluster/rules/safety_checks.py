@@ -30,6 +30,9 @@ from hsmctl.host.rules.client_check import ClientState, judge_release
 
 LAST_COPY_WAIVER = "--allow-last-copy"
 
+AWAITS_COUNTS = "awaits_counts"
+"""The input of a check that waits for new counts; its value is the operator's reason for going on without them."""
+
 MOST_FRESH = timedelta(hours=26)
 """Maximum age of the newest backup: AWS takes one at least every 24 hours (user guide, backups)."""
 
@@ -441,6 +444,34 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
     if uncounted_ids:
         return _uncounted(uncounted, uncounted_ids)
     return replace(base, holds=True)
+
+
+def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondition:
+    """The planned result of `most_keys_remain`, where only counts can show a last copy: they may predate a loss."""
+    check = replace(check, inputs={**check.inputs, AWAITS_COUNTS: unchecked_reason})
+    if not check.holds:
+        return check
+    why = "still to be checked: the deletion waits a few minutes for counts that are newer than its start"
+    return replace(check, what="the remaining HSMs held at least as many token keys when last counted", why=why)
+
+
+def counted_before(since: datetime, hsm_ids: Collection[str], samples: Samples, now: datetime) -> list[str]:
+    """Those of these HSMs that report counts, but none yet for a minute that began at `since` or later."""
+    return [hsm_id for hsm_id, counts in _current_counts(samples, hsm_ids, now).items() if max(counts) < since]
+
+
+def with_old_counts(check: Precondition, hsm_ids: Sequence[str]) -> Precondition:
+    """The result of `most_keys_remain` if the counts of these HSMs are older than the operation."""
+    if not hsm_ids or not check.holds:
+        return check
+    return replace(
+        check,
+        holds=False,
+        unknown=True,
+        why=f"CloudWatch has no key count for {', '.join(hsm_ids)} that is newer than the start of the operation",
+        fix="try again later, or " + waive("--allow-unequal"),
+        waiver="--allow-unequal",
+    )
 
 
 def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -> Mapping[str, CountsByMinute]:

@@ -84,6 +84,8 @@ class RemovalRisks:
     """Those whose listing can show where a key is."""
     obstacle: str = ""
     """Why the HSMs were not read one by one."""
+    rests_on_counts: bool = False
+    """Whether there may be keys that only the counts show."""
 
 
 def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
