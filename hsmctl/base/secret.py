@@ -209,6 +209,11 @@ class Source:
     """Whether what a command prints is used even if it looks like a mistake."""
 
     @property
+    def is_writable(self) -> bool:
+        """Whether it is of a kind in which a password can be saved."""
+        return self.kind not in (SourceKind.PROMPT, SourceKind.FD, SourceKind.COMMAND)
+
+    @property
     def in_aws(self) -> bool:
         """Whether it is a secret or a parameter."""
         return self.kind in _IN_AWS

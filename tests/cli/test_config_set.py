@@ -176,3 +176,19 @@ def test_a_file_with_several_errors_is_corrected_step_by_step(path):
 )
 def test_config_show_has_every_key(shown, known):
     assert set(known) <= {field.name for field in fields(shown)}
+
+
+@pytest.mark.parametrize(
+    ("key", "place", "line", "shown"),
+    [
+        ("password", "ssm:/hsm/app", "set password prompt", "password was ssm:/hsm/app"),
+        ("passwords.ann", "secretsmanager:ann", "unset passwords.ann", "passwords.ann was secretsmanager:ann"),
+        ("cluster.orders.passwords.ann", "ssm:/ann", "unset cluster.orders", "orders.passwords.ann was ssm:/ann"),
+        ("password", "'command:echo hunter2'", "set password prompt", "password was command:echo ..."),
+    ],
+)
+def test_the_old_place_of_a_password_is_printed(path, key, place, line, shown):
+    assert " was " not in config(path, f"set {key} {place}").err
+    ran = config(path, line)
+    assert shown in ran.err
+    assert "hunter2" not in ran.err

@@ -107,7 +107,10 @@ def _editing(
                 file.add_context(context)
         if context == LAB:
             file.warnings.append("this lasts until the lab is started again")
+        old_places = file.password_places(context)
         yield file, context
+        new_places = file.password_places(context).values()
+        file.warnings += [f"{key} was {place}" for key, place in old_places.items() if place not in new_places]
 
 
 def _pairs(words: Sequence[str]) -> dict[str, str]:

@@ -24,6 +24,7 @@ from typing import Any
 from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import Conflict, Denied, UsageError, explained
 from hsmctl.base.private_files import atomic_writer, private_folder
+from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, Flags
 from hsmctl.base.settings.check import problems
 from hsmctl.base.settings.keys import NAMED_BY, UI, Key, Kind, dotted, parse_key
@@ -76,6 +77,10 @@ class ConfigFile:
     def contexts(self) -> dict[str, Context]:
         """The contexts with the changes so far."""
         return contexts_in(decoded(self.text.encode(), str(self.path)), self.path)
+
+    def password_places(self, context: str) -> dict[str, str]:
+        """By key, the places of a context's passwords as they are typed; a command's arguments may be secret."""
+        return dict(_password_places((), self._value(("context", context))))
 
     def add_context(self, name: str, *, like: str = "") -> None:
         """Add a context, as a copy of the one that `like` names."""
@@ -354,6 +359,22 @@ def _new_problems(before: ConfigFile, after: ConfigFile, environ: Mapping[str, s
             if not (problem.is_note or problem.is_outside):
                 raise UsageError(problem.key, problem.why, problem.fix)
             yield f"{problem.key}: {problem.why}"
+
+
+def _password_places(path: KeyPath, value: object) -> Iterator[tuple[str, str]]:
+    if isinstance(value, list):
+        for index, element in enumerate(value):
+            yield from _password_places((*path, index), element)
+    if not isinstance(value, dict):
+        return
+    for name, inner in value.items():
+        if path[-1:] != ("password",) and path[-2:-1] != ("passwords",):
+            yield from _password_places((*path, name), inner)
+        elif name == SourceKind.COMMAND and isinstance(inner, list) and inner:
+            yield dotted(path), f"{name}:{inner[0]}" + (" ..." if inner[1:] else "")
+        elif name in tuple(SourceKind) and Source(SourceKind(name)).is_writable:
+            parts = inner if isinstance(inner, list) else [inner]
+            yield dotted(path), f"{name}:{'/'.join(map(str, parts))}"
 
 
 def _without_empty(value: object) -> object:
