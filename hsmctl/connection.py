@@ -695,7 +695,10 @@ class Connection:
         """
         source = None
         if prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD):
-            source = self.context_of(cluster).password_source(prompt.owner)
+            context = self.context_of(cluster)
+            source = context.password_source(prompt.owner)
+            if source is None and prompt.owner.lower() == context.user.lower() and is_stored(context.password):
+                source = context.password
         secret = self._cached(self.answers, source or Source(SourceKind.PROMPT), prompt, cluster)
         if is_stored(source):
             _check_without_user(prompt.owner, secret)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import suppress
 
 from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import for_cluster
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
@@ -48,6 +49,30 @@ class PasswordSharing(Service):
             why=why,
             fix=fix,
         )
+
+    def check_sink(self, cluster: Cluster, user: str, sink: str) -> None:
+        """Refuse a typed place from which the context reads the password of another user, for any of its clusters.
+
+        Raises:
+            Conflict: it does, and the place is not this user's too.
+        """
+        if not sink:
+            return
+        passwords = self.use(Passwords)
+        place = passwords.place(user, sink, cluster)
+        own_context = self.connection.context_of(cluster)
+        if _real(place) in map(_real, self._places(own_context, user)):
+            return
+        for context in (own_context, *map(self.connection.context_of, self._other_clusters(cluster))):
+            names = {*context.passwords, context.user, *(token.user for token in context.tokens)}
+            for other in sorted({name.lower() for name in names} - {user}):
+                if _real(place) in map(_real, self._places(context, other)):
+                    why = f"the context reads the password of {other or 'a token'} from there"
+                    raise Conflict(
+                        f"{passwords.says(place, user)} cannot hold the password of {user}",
+                        why,
+                        "give --sink another place",
+                    )
 
     def needs_copy(self, cluster: Cluster, user: str, role: Role, place: str) -> bool:
         """Whether a stored value may be needed elsewhere, even if it is of no use for this cluster.
@@ -110,6 +135,13 @@ class PasswordSharing(Service):
         with suppress(HsmctlError), self.connection.console.open(cluster.cluster_id) as console:
             return any(listed_user.name == user for listed_user in console.users())
         return True
+
+
+def _real(place: str) -> str:
+    """The place, with the links of a file resolved."""
+    if place.startswith("file:"):
+        return "file:" + os.path.realpath(place.removeprefix("file:"))
+    return place
 
 
 def _has_users(cluster: Cluster) -> bool:

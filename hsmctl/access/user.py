@@ -174,6 +174,7 @@ class UserAccounts(AdminPlans):
                 else Command("user repair", name, cluster=SAME_CLUSTER)
             )
             raise Conflict(f"user {name} exists", f"role {user.role}, coverage {user.coverage}", fix)
+        self.use(PasswordSharing).check_sink(cluster, name, sink)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
         steps = (create, _check_step(access, name))
@@ -208,6 +209,7 @@ class UserAccounts(AdminPlans):
             Conflict: there is no such user, or HSMs disagree about its role.
         """
         user = self._find(cluster, access, name)
+        self.use(PasswordSharing).check_sink(cluster, user.name, sink)
         *setting_steps, check = _password_steps(access, user)
         change = self.use(PasswordChanges).plan(cluster, access, user, tuple(setting_steps), sink)
         title = f"change the password of {user.name}"

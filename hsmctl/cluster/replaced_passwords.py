@@ -119,7 +119,7 @@ class ReplacedPasswords(Service):
 
 def source_text(source: Source | None) -> str:
     """A store in the form of --sink; empty for a source that stores nothing, such as a prompt or a command."""
-    if source is None or source.kind in (SourceKind.PROMPT, SourceKind.FD, SourceKind.COMMAND):
+    if source is None or not source.is_writable:
         return ""
     return f"{source.kind}:{'/'.join(source.where)}"
 

@@ -543,7 +543,8 @@ def typed_change(vault: Vault, user: str, new_password: str) -> None:
     def ask(prompt: Prompt) -> Secret:
         return Secret(new_password if prompt.kind is PromptKind.NEW_PASSWORD else ADMIN_PASSWORD)
 
-    context = replace(vault.context, user="crypto_user", password=vault.source("crypto_user"), passwords={})
+    command = Source(SourceKind.COMMAND, ("cat", str(vault.folder / "crypto_user")))
+    context = replace(vault.context, user="crypto_user", password=command, passwords={})
     connection = vault.hsmctl(context, folder=vault.folder, ask=ask)
     users = connection.use(UserAccounts)
     plan = users.plan_password(vault.plane.held[world.CLUSTER], AdminAccess(cluster_id=world.CLUSTER), user)
@@ -710,3 +711,32 @@ def test_doctor_skips_a_denied_password_that_checks_do_not_need(tmp_path: Path, 
     context = replace(vault.context, passwords={user: vault.source(user)})
     ran = hsmctl(vault, "doctor", "-o", "json", context=context, folder=tmp_path / "state")
     assert [row["level"] for row in ran.document["data"] if row["what"] == "passwords"] == [level]
+
+
+@pytest.mark.parametrize("line", ["create bob --role crypto-user", "change-password crypto_user"])
+@pytest.mark.parametrize("name", ["admin", "alice", "link"])
+def test_the_place_of_another_users_password_is_no_sink(tmp_path: Path, line: str, name: str) -> None:
+    vault = Vault(tmp_path, "file")
+    vault.context = replace(vault.context, passwords={**vault.context.passwords, "alice": vault.source("alice")})
+    (tmp_path / "link").symlink_to(tmp_path / "admin")
+    assert "cannot hold the password" in vault.run(f"user {line} --sink {vault.sink(name)}", 5).err
+    assert not (tmp_path / "alice").exists()
+
+
+def test_the_password_of_the_contexts_user_is_changed_in_its_file(tmp_path: Path) -> None:
+    vault = Vault(tmp_path, "file")
+    vault.context = replace(
+        vault.context,
+        user="crypto_user",
+        password=vault.source("crypto_user"),
+        passwords={"admin": vault.source("admin")},
+    )
+    vault.change("crypto_user")
+    assert vault.storage("crypto_user").read() == vault.password("crypto_user") != Secret(ADMIN_PASSWORD)
+
+
+def test_a_change_reads_the_password_of_the_contexts_user_from_its_command(tmp_path: Path) -> None:
+    vault = Vault(tmp_path, "file")
+    command = Source(SourceKind.COMMAND, ("echo", LEAKED))
+    vault.context = replace(vault.context, user="crypto_user", password=command, passwords={})
+    assert vault.connect().asked(Prompt(PromptKind.PASSWORD, "crypto_user"), world.CLUSTER) == Secret(LEAKED)

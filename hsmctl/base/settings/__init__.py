@@ -127,9 +127,13 @@ class Context:
         return self.user, *self.crypto_users
 
     def password_source(self, user: str) -> Source | None:
-        """Where changes find a user's password: under `passwords`, or as `password` if that is in AWS."""
-        in_aws = user.lower() == self.user.lower() and self.password and self.password.in_aws
-        return self.passwords.get(user.lower(), self.password if in_aws else None)
+        """Where changes find a user's password: under `passwords`, or as `password` if one can be saved there."""
+        name = user.lower()
+        if name in self.passwords:
+            return self.passwords[name]
+        if name == self.user.lower() and self.password and self.password.is_writable:
+            return self.password
+        return None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
