@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import CertificatePaths, ClientSetups
-from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Ok
@@ -68,10 +68,11 @@ class ClientAdmissions(Service):
     ) -> Plan:
         """Plan what is missing of the host's rule, CA and addresses, and a connection test. No HSM is asked for it.
 
-        `peers` are allowed instead of the narrowest rule.
+        `peers` are allowed instead of the narrowest rule. Before the initialization there is no test, because the HSM
+        has no certificate that a client would accept.
 
         Raises:
-            Conflict: the cluster has no ACTIVE HSM, or as `ClientSetups.plan_set_up`.
+            Conflict: the cluster has no ACTIVE HSM, there is nothing to do or test, or as `ClientSetups.plan_set_up`.
         """
         cluster_id = cluster.cluster_id
         if not cluster.active_hsms:
@@ -89,9 +90,17 @@ class ClientAdmissions(Service):
             says = f"allow {', '.join(new_peers)} in the cluster's security group, {cluster.security_group}"
             permissions = ("ec2:AuthorizeSecurityGroupIngress",)
             steps.insert(0, _step(AccessAction.ADMIT_HOST, says, inputs, permissions))
-        test = _step(AccessAction.CONNECT_HOST, f"test that {host} connects to every HSM", inputs, ())
-        steps.append(replace(test, effect=Effect.WAIT))
         warnings = tuple(self._addition_warnings(cluster, host, new_peers))
+        if cluster.state is ClusterState.UNINITIALIZED:
+            untested = f"the connection is not tested, because {cluster_id} is not initialized yet"
+            if not steps:
+                raise Conflict(
+                    f"{host} is set up already", untested, Command("cluster init status", cluster=cluster_id)
+                )
+            warnings += (untested,)
+        else:
+            test = _step(AccessAction.CONNECT_HOST, f"test that {host} connects to every HSM", inputs, ())
+            steps.append(replace(test, effect=Effect.WAIT))
         title = f"add client {host} to {cluster_id}"
         settings = self._host_settings(cluster, host)
         return replace(setup, title=title, steps=tuple(steps), warnings=warnings, settings=settings)
