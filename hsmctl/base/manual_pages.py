@@ -25,7 +25,7 @@ class Section:
 
 SECTIONS: Mapping[str, Section] = {
     "environment": Section("configuration", "Environment variables"),
-    "first-look": Section("installation", "Connect to an existing cluster"),
+    "first-look": Section("connect", "Set up a context"),
     "fleets": Section("monitoring", "Many clusters"),
     "initialization": Section("first-cluster", "Initialize step by step"),
     "kms-choose": Section("kms", "KMS or CloudHSM"),

@@ -200,9 +200,12 @@ def test_restore_a_backup(lab: Rehearsal) -> None:
 def test_unattended_use(lab: Rehearsal) -> None:
     shared = password("hsm/admin")
     page = ManualPage("unattended", lab, CONFIG)
-    page.replacements |= {"ROLE": "provisioner", "staging": "restored"}
+    page.replacements["ROLE"] = "provisioner"
     page.leave_out("operation resume ID")  # tests/access/test_password_change.py interrupts the change
     page.follow()
+    moving = procedure(lab, "clusters", "Change a password that clusters share")
+    moving.replacements["staging"] = "restored"
+    moving.follow(until="timeline")
     assert password("hsm/admin") == shared != password("hsm/restored/admin")
     page.type("hsmctl -c prod user create ann --role crypto-user --cluster restored --sink ssm:/hsm/ann")
 

@@ -21,7 +21,7 @@ from hsmctl.cli.view import Page, View
 
 SCHEMAS = MANUAL.parent / "schemas"
 _CHAPTERS = {
-    "Get started": ("installation", "upgrading", "lab", "first-cluster", "ui"),
+    "Get started": ("connect", "installation", "upgrading", "lab", "first-cluster", "ui"),
     "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "monitoring", "troubleshooting"),
     "Administration": ("changes", "client-hosts", "users", "recovery", "posture", "security"),
     "Applications": ("integrations", "kms"),
