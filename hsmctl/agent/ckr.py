@@ -97,6 +97,10 @@ class DirectCalls:
         self._write_certificate("C_CreateObject", session, _template(attributes), len(attributes), ctypes.byref(made))
         return made.value
 
+    def change_certificate(self, session: int, handle: int, attributes: Mapping[int, bytes]) -> None:
+        """Set attributes of a certificate."""
+        self._write_certificate("C_SetAttributeValue", session, handle, _template(attributes), len(attributes))
+
     def destroy_certificate(self, session: int, handle: int) -> None:
         """Destroy a certificate."""
         self._write_certificate("C_DestroyObject", session, handle)

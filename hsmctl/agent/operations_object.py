@@ -14,6 +14,7 @@ from hsmctl.agent.operations_token import (
     find_one,
     has_names,
     open_session,
+    packed,
     search_template,
     template,
 )
@@ -97,13 +98,19 @@ def change(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> d
     """Set the attributes in `template` on the object that `key` identifies, with one C_SetAttributeValue each.
 
     Raises:
-        Refused: The token does not change them; CloudHSM's library never does (user guide, PKCS#11 APIs).
+        Refused: The token does not change them; CloudHSM's library does only for certificates.
     """
+    reader = module.reader(session)
+    reference = args.get("key") or {}
+    wanted = args.get("template") or {}
+    # A new label or id tells equal objects apart, so any of them can get it.
+    any_equal = not {"label", "id"}.isdisjoint(wanted)
+    if reference.get("class") == CERTIFICATE:
+        handle = find_handle(module, session, reference, any_equal=any_equal)
+        module.direct.change_certificate(session.handle, handle, packed(template(wanted)))
+        return {"keys": [reader.read(handle)]}
     with open_session(module, session) as token:
-        reader = module.reader(session)
-        wanted = args.get("template") or {}
-        # A new label or id tells equal objects apart, so any of them can get it.
-        item = find_one(token, reader, args.get("key") or {}, any_equal=not {"label", "id"}.isdisjoint(wanted))
+        item = find_one(token, reader, reference, any_equal=any_equal)
         for attribute, value in template(wanted).items():
             item[attribute] = value
         return {"keys": [reader.read(item.handle)]}

@@ -25,6 +25,8 @@ from hsmctl.agent.module_start import answer_requests, reserve_output, start_mod
 from hsmctl.agent.operations import OPERATIONS
 from hsmctl.agent.operations_object import WITHOUT_PACKAGE
 
+LAB_PLACEHOLDER = "A placeholder of hsmctl's lab."
+"""How the text begins that a lab's client host has in place of CloudHSM's library."""
 _GRACE_SECONDS = 3.0
 """How long a call into the library may go on once nobody waits for its result."""
 _hung_up = threading.Event()
@@ -91,6 +93,10 @@ def _start(path: str, parameters: str) -> Module:
         Refused: The module cannot be loaded or initialized.
     """
     try:
-        return start_module(Module(path, parameters), os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+        library = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        beginning = os.pread(library, 4096, 0).decode(errors="replace")
+        if beginning.startswith(LAB_PLACEHOLDER):
+            raise Refused(NOT_LOADED, f"cannot load {path}: {beginning.strip()}")
+        return start_module(Module(path, parameters), library)
     except OSError as error:
         raise Refused(NOT_LOADED, f"cannot load {path}: {error}") from error

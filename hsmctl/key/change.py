@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
-from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, after_change
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Reader, Runner
@@ -26,6 +26,7 @@ from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import ClusterAttributes
 from hsmctl.key.cluster_keys import ClusterKeys
@@ -57,6 +58,8 @@ from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.key.rules.restorable import backup_warnings
+from hsmctl.key.rules.share_checks import owner_checks
+from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import Finding
 from hsmctl.token.io.agent_tokens import Token
@@ -131,7 +134,7 @@ class KeyChange(Service):
         name = plan_names(keys)
         only_here = self._on_no_other(scope, replica, chosen, seconds)
         steps = tuple(delete_step(key, token, name(key), replica.name if key in only_here else "") for key in chosen)
-        preconditions = []
+        preconditions = list(self.owner_checks(replica, chosen, seconds))
         if scope.cluster_id:
             preconditions.append(self._not_on_hold(scope.cluster_id))
         records = list(self.journal.records())
@@ -260,6 +263,37 @@ class KeyChange(Service):
             label_checks = self.label_checks(replica, [(key.identity.object_class, label) for key in changed])
         plan = self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
         return replace(plan, preconditions=(*label_checks, *plan.preconditions))
+
+    def plan_rename(self, scope: ChangeScope, choose: ChooseKeys, label: bytes, *, seconds: float) -> Plan:
+        """As `plan_set`, with a warning if a user that the key is shared with has another key with the label."""
+        plan = self.plan_set(scope, choose, {"label": label}, seconds=seconds)
+        if not all(check.met for check in plan.preconditions):
+            return plan
+        replica = scope.replicas[0]
+        keys = [key_of_inputs(step.inputs) for step in plan.steps]
+        reports = [report for report in self._reports(replica, keys, seconds) if report]
+        labels = {user: [text(label)] for report in reports for user in report.shared}
+        own = [report.reference for report in reports]
+        failures, unchecked = self.use(SharedLabels).clashes(replica.cluster_id, labels, "", own)
+        in_use = (f"{failure.problem}; {failure.why}" for failure in failures)
+        return replace(plan, warnings=(*plan.warnings, *in_use, *unchecked))
+
+    def owner_checks(self, replica: Replica, keys: Sequence[Key], seconds: float) -> tuple[Precondition, ...]:
+        """The failed checks of keys that belong to other users. If cloudhsm-cli does not say, the HSM refuses."""
+        return owner_checks(self._reports(replica, keys, seconds), self.connection.login(replica).user.lower())
+
+    def _reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> Sequence[ReportedKey | None]:
+        """What cloudhsm-cli reports about these objects; nothing if it cannot be asked."""
+        keys = [key for key in keys if key.identity.object_class in HALVES]
+        if not (keys and replica.cluster_id and self.connection.host_names(replica.cluster_id)):
+            return ()
+        try:
+            return self.use(ClusterKeys).reports(replica, keys, seconds / 2)
+        except Interrupted:
+            raise
+        except HsmctlError as error:
+            _logger.warning("could not check who owns and shares %s: %s", _count_or_name(keys), error)
+            return ()
 
     def label_checks(self, replica: Replica, labels: Sequence[tuple[ObjectClass, bytes]]) -> tuple[Precondition, ...]:
         """The failed checks of labels that objects of these classes are to get by renaming.
@@ -424,10 +458,14 @@ class KeyChange(Service):
     def _attribute_plan(
         self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...], *warnings: str
     ) -> Plan:
-        """A plan that changes attributes: over PKCS#11, or for a cluster with cloudhsm-cli."""
+        """A plan that changes attributes: over PKCS#11, or for a cluster's keys with cloudhsm-cli."""
         if replica.cluster_id:
-            steps, preconditions = self.use(ClusterAttributes).add_references(replica, steps, scope.bundle)
-            return self.make_plan(title, scope, replica, steps, preconditions, warnings)
+            of_certificates = tuple(step for step in steps if _is_certificate(key_of_inputs(step.inputs)))
+            of_keys = tuple(step for step in steps if step not in of_certificates)
+            preconditions: tuple[Precondition, ...] = ()
+            if of_keys:
+                of_keys, preconditions = self.use(ClusterAttributes).add_references(replica, of_keys, scope.bundle)
+            return self.make_plan(title, scope, replica, (*of_keys, *of_certificates), preconditions, warnings)
         what = f"{replica.name} can change attributes over PKCS#11"
         offered = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
         return self.make_plan(title, scope, replica, steps, (offered,), warnings)
@@ -437,6 +475,14 @@ class KeyChange(Service):
         yield f"deleting {key.identity}"
         with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
             token.objects.destroy(key)
+            with after_change(f"the token accepted the deletion of {key.identity}"):
+                remaining = _same_on(token, key)
+        if remaining:
+            raise Conflict(
+                f"{key.identity} was not deleted",
+                "the token accepted the deletion, but still lists it",
+                "see who owns it: " + Command("key list", cluster=SAME_CLUSTER, options={"--sharing": True}),
+            )
         self.journal.append("key-deleted", {**key_inputs(key), "on": TokenInputs.at(step.inputs).name})
 
         def is_deleted(finding: Finding) -> bool:
@@ -494,13 +540,20 @@ class KeyChange(Service):
 
     def _find_same(self, step: Step, results: StepResults, key: Key) -> Key | None:
         """The object as the token lists it, or None."""
-        identity = key.identity
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
-            namesakes = token.objects.find({"label": identity.label, "id": identity.key_id})
-        for candidate in namesakes:
-            if candidate.identity == identity and candidate.material == key.material:
-                return candidate
-        return None
+            return _same_on(token, key)
+
+
+def _same_on(token: Token, key: Key) -> Key | None:
+    identity = key.identity
+    for candidate in token.objects.find({"label": identity.label, "id": identity.key_id}):
+        if candidate.identity == identity and candidate.material == key.material:
+            return candidate
+    return None
+
+
+def _is_certificate(key: Key) -> bool:
+    return key.identity.object_class is ObjectClass.CERTIFICATE
 
 
 def change_uses(step: Step, results: StepResults) -> Uses:

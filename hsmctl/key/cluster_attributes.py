@@ -24,7 +24,7 @@ from hsmctl.host.rules.user import FULL, HsmUser, Role
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference, matching, reports_for
 from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
-from hsmctl.key.rules.share_checks import approval_checks, key_approvers
+from hsmctl.key.rules.share_checks import approval_checks, key_approvers, owner_checks
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.token.rules.key import Identity, Key, text
@@ -61,7 +61,8 @@ class ClusterAttributes(Service):
             replace(step, inputs={**step.inputs, "reference": report.reference, **approval_inputs})
             for step, report in zip(steps, reports, strict=True)
         )
-        return with_references, (available, *failures)
+        foreign = owner_checks(reports, self.connection.login(replica).user.lower())
+        return with_references, (available, *foreign, *failures)
 
     def set(
         self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value], bundle: str

@@ -17,8 +17,9 @@ from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.key.rules.share_checks import is_as_wanted, user_check
 from hsmctl.key.share import KeyShare, only_report
+from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import CLASSES, Identity, Key, KeySpec
+from hsmctl.token.rules.key import CLASSES, Identity, Key, KeySpec, text
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.pkcs11_uri import uri_of
@@ -33,12 +34,12 @@ _LISTED_WITHIN_SECONDS = 10.0
 class NewKeyAccess(Service):
     """Creates keys that have a quorum, and shares new keys."""
 
-    def check(self, replica: Replica, access: KeyAccess, *, allow_duplicate: bool) -> tuple[str, ...]:
+    def check(self, replica: Replica, access: KeyAccess, label: bytes, *, allow_duplicate: bool) -> tuple[str, ...]:
         """Refuse before the key is created what would fail afterwards; returns warnings.
 
         Raises:
             UsageError: The token is not a cluster, or the key's name may be in use.
-            Conflict: A user cannot get the key, or the client host does not reach every HSM.
+            Conflict: A user cannot get the key or has one with its label, or the client host does not reach every HSM.
         """
         if not replica.cluster_id:
             why = f"only CloudHSM shares keys between users, and {replica.name} names no cluster"
@@ -52,9 +53,13 @@ class NewKeyAccess(Service):
         for name in access.users:
             user_check(find(users, name), owner, shared=True).check()
         self.use(KeyShare).reaches_all(replica.cluster_id, console.host, connected).check()
+        labels = {name: [text(label)] for name in access.users}
+        clashes = self.use(SharedLabels).clashes(replica.cluster_id, labels, "choose another label")
+        for failure in clashes.failures:
+            failure.check()
         if not access.has_quorum:
-            return ()
-        return tuple(
+            return clashes.warnings
+        return clashes.warnings + tuple(
             f"{name} cannot approve yet: "
             + Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
             for name in (owner, *access.users)

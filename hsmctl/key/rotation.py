@@ -51,6 +51,7 @@ from hsmctl.key.rules.rotation_checks import (
 )
 from hsmctl.key.rules.share_checks import ShareInputs, user_check
 from hsmctl.key.share import KeyShare, only_report
+from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import LONGEST_LABEL, PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName, label_naming
@@ -86,8 +87,12 @@ class _Access:
 class KeyRotation(Service):
     """Plans and runs rotations."""
 
-    def plan(self, scope: ChangeScope, name: KeyName, label: str, *, disable: bool, seconds: float) -> Plan:
+    def plan(
+        self, scope: ChangeScope, name: KeyName, label: str, *, disable: bool, seconds: float, old_label: str = ""
+    ) -> Plan:
         """Plan to create a replacement key, check that every HSM has it and share it; `disable` turns the old key off.
+
+        With `old_label`, which the old key gets afterwards, `label` is only temporary.
 
         Raises:
             Conflict: No key matches, hsmctl cannot create a key of its type or size, or it has no uses.
@@ -108,7 +113,7 @@ class KeyRotation(Service):
         opener = self.connection.token_opener
         replica, token_inputs, old, spec, with_label, old_name = opener.look(scope.replicas, seconds, look)
         identities = new_identities(spec)
-        access = self._access(replica, old, seconds)
+        access = self._access(replica, old, old_label or label, seconds)
         if access.wanted.has_quorum:
             generate_words(spec, access.wanted)  # refuses a type or label that cloudhsm-cli is not given
         create = create_step(spec, old, token_inputs, access.wanted)
@@ -164,10 +169,11 @@ class KeyRotation(Service):
         def look(replica: Replica, token: Token) -> tuple[tuple[Key, ...], bool]:
             keys = token.inventory().keys
             key = find_one(token, name, _ROTATABLE, replica.name)
-            return (key, *group_of(key, keys).public), any(other.identity.label == encoded for other in keys)
+            old_objects = (key, *group_of(key, keys).public, *_certificates_named_like(key, keys))
+            return old_objects, any(other.identity.label == encoded for other in keys)
 
         encoded = old_label.encode(errors="surrogateescape")
-        old_halves, is_taken = self.connection.token_opener.look(scope.replicas, seconds, look)
+        old_objects, is_taken = self.connection.token_opener.look(scope.replicas, seconds, look)
         free = Precondition(
             what=f"the label {old_label} is free",
             problem=f"cannot rename the old key to {old_label}",
@@ -179,13 +185,14 @@ class KeyRotation(Service):
             free = replace(free, why="")
         if not encoded:
             free.check()
-        rotation = self.plan(scope, name, f"hsmctl-rotating-{secrets.token_hex(4)}", disable=False, seconds=seconds)
+        temporary = f"hsmctl-rotating-{secrets.token_hex(4)}"
+        rotation = self.plan(scope, name, temporary, disable=False, seconds=seconds, old_label=old_label)
         renaming = self.use(KeyChange).plan_set(
-            scope, lambda keys: [key for key in keys if key in old_halves], {"label": encoded}, seconds=seconds
+            scope, lambda keys: [key for key in keys if key in old_objects], {"label": encoded}, seconds=seconds
         )
         create = rotation.steps[0]
-        labels = {half.identity.object_class: half.identity.label for half in old_halves}
-        old = old_halves[0].identity
+        labels = {key.identity.object_class: key.identity.label for key in old_objects}
+        old = old_objects[0].identity
         identities = new_identities(spec_of_inputs(create.inputs))
         new_labels = {identity: labels.get(identity.object_class, old.label) for identity in identities}
         take_over = [_rename_step(create, identity, label, scope.bundle) for identity, label in new_labels.items()]
@@ -218,7 +225,7 @@ class KeyRotation(Service):
 
         return self.use(KeyChange).plan_disable(scope, choose, seconds=seconds)
 
-    def _access(self, replica: Replica, old: Key, seconds: float) -> _Access:
+    def _access(self, replica: Replica, old: Key, added_label: str, seconds: float) -> _Access:
         """Ask cloudhsm-cli who uses the old key and whether it has a quorum; PKCS#11 shows neither."""
         if not replica.cluster_id:
             if "cloudhsm" in replica.address:
@@ -241,7 +248,10 @@ class KeyRotation(Service):
         if wanted.users:
             preconditions.append(self.use(KeyShare).reaches_all(replica.cluster_id, console.host, connected))
             preconditions += (user_check(find(hsm_users, user), owner, shared=True) for user in wanted.users)
-        warnings = []
+        labels = {user: [added_label] for user in wanted.users}
+        clashes = self.use(SharedLabels).clashes(replica.cluster_id, labels, "choose another label")
+        preconditions += clashes.failures
+        warnings = list(clashes.warnings)
         if report.owners and owner not in report.owners:
             warnings.append(f"{old.identity} belongs to {', '.join(report.owners)}; the new key will belong to {owner}")
         return _Access(
@@ -331,6 +341,14 @@ class KeyRotation(Service):
         if renamed.object_class is ObjectClass.PUBLIC:
             return {}
         return {"made": uri_of(renamed)}
+
+
+def _certificates_named_like(key: Key, keys: Sequence[Key]) -> list[Key]:
+    """The certificates with a private key's label and id, which applications would take for the new key's."""
+    if key.identity.object_class is not ObjectClass.PRIVATE:
+        return []
+    identity = key.identity._replace(object_class=ObjectClass.CERTIFICATE)
+    return [other for other in keys if other.identity == identity]
 
 
 def _name_to_type(token: Token, key: Key, name: KeyName) -> str:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import counted, printable
@@ -32,6 +32,7 @@ from hsmctl.key.rules.share_checks import (
     user_check,
 )
 from hsmctl.key.rules.sharing import Reports
+from hsmctl.key.shared_labels import LabelClashes, SharedLabels
 from hsmctl.token.rules.key import Key, ObjectClass
 
 if TYPE_CHECKING:
@@ -55,6 +56,8 @@ class KeyShare(Service):
         owner = self.connection.login(replica).user.lower()
         shareable = [key for key in chosen if key.identity.object_class is not ObjectClass.PUBLIC]
         if not shareable:
+            for foreign in self.use(KeyChange).owner_checks(replica, chosen, seconds):
+                foreign.check()
             why = "every crypto user can use every public key"
             raise Conflict(
                 f"cannot {wanted.verb} a public key",
@@ -71,13 +74,23 @@ class KeyShare(Service):
             *(user_check(find(users, name), owner, shared=wanted.shared) for name in wanted.users),
             *(check for key in reports for check in key_checks(key, owner, wanted, users)),
         )
+        clashes = LabelClashes()
+        if wanted.shared and all(check.met for check in preconditions):
+            clashes = self._label_clashes(scope.cluster_id, reports, wanted.users)
         steps = tuple(_step(key, user, wanted, token.inputs) for user in wanted.users for key in reports)
         if len(shareable) == 1:
             what = str(shareable[0].identity)
         else:
             what = counted(len(shareable), "key")
         title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"
-        return self.use(KeyChange).make_plan(title, scope, replica, steps, preconditions)
+        return self.use(KeyChange).make_plan(
+            title, scope, replica, steps, (*preconditions, *clashes.failures), clashes.warnings
+        )
+
+    def _label_clashes(self, cluster_id: str, keys: Sequence[ReportedKey], users: Sequence[str]) -> LabelClashes:
+        labels = {user: {key.label for key in keys if user not in key.shared} for user in users}
+        fix = "first rename one of the two: " + Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER)
+        return self.use(SharedLabels).clashes(cluster_id, labels, fix)
 
     @property
     def runners(self) -> Mapping[str, Runner]:

@@ -10,11 +10,16 @@ from support.world import CLUSTER, World
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.rules.key import Key, ObjectClass
 
 
 def key_of(owner, number, label, object_class="secret-key", **fields):
     attributes = {"label": label, "class": object_class, "id": f"0x{number:02x}"}
     return owned_key(number, label, owner, object_class=object_class, attributes=attributes, **fields)
+
+
+def usable(report):
+    return replace(as_key(report), key_type="AES", bits=256, attributes=frozenset({"encrypt"}))
 
 
 OWN = key_of("crypto_user", 1, "tls")
@@ -128,7 +133,7 @@ def test_the_public_half_does_not_hide_the_owner_of_a_pair(world, tmp_path):
     assert "it belongs to billing" in run(world, tmp_path, "key sign signer /dev/null --out s.sig", *BOTH).err
     deletion = run(world, tmp_path, "key delete signer --dry-run")
     assert deletion.code == ExitCode.CONFLICT
-    assert "--crypto-user billing" in deletion.err
+    assert "--crypto-user billing" in deletion.out
 
 
 def test_of_several_owners_none_is_suggested(world, tmp_path):
@@ -153,3 +158,78 @@ def test_a_change_by_filter_stays_with_its_user_and_a_plan_names_a_chosen_one(wo
     assert "--crypto-user payments" in ran.err
     plan = run(world, tmp_path, "key delete invoices --crypto-user billing --dry-run -o json", *BOTH).document["data"]
     assert plan["title"].endswith("invoices as billing")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "delete invoices --now test",
+        "delete --filter class:secret --now test",
+        "rename invoices new",
+        "set invoices extractable=false",
+        "disable invoices",
+        "rotate invoices --rename-old old",
+        "rotate invoices --label new --disable-old",
+        "share invoices --with payments",
+    ],
+)
+def test_only_its_owner_changes_a_shared_key(world, tmp_path, line):
+    world.tokens.held[CLUSTER] = [usable(OWN), usable(SHARED)]
+    ran = run(world, tmp_path, f"key {line}", *BOTH)
+    assert ran.code == ExitCode.CONFLICT
+    assert "it belongs to billing" in ran.err
+    assert "--crypto-user billing" in ran.err
+
+
+def test_a_deletion_that_leaves_the_key_is_no_success(world, tmp_path):
+    class Kept(list):
+        def remove(self, key):
+            pass
+
+    world.tokens.held[CLUSTER] = Kept([as_key(OWN)])
+    ran = run(world, tmp_path, f"key delete tls --now test --confirm {CLUSTER[-6:]}")
+    assert ran.code != ExitCode.OK
+    assert "tls was not deleted" in ran.err
+
+
+@pytest.mark.parametrize(
+    ("line", "code"),
+    [
+        ("share ledger --with billing --dry-run", ExitCode.CONFLICT),
+        ("rotate tls --label cards --dry-run", ExitCode.CONFLICT),
+        ("rotate tls --rename-old cards --dry-run", ExitCode.CONFLICT),
+        ("rename tls cards --dry-run", ExitCode.OK),
+        ("generate aes --label cards --share-with payments", ExitCode.CONFLICT),
+        ("import {folder}/key.bin --kind aes --label cards --share-with payments", ExitCode.CONFLICT),
+    ],
+)
+def test_a_label_that_another_user_of_the_key_has_is_a_clash_or_said_to_be_unchecked(world, tmp_path, line, code):
+    own_keys = (replace(OWN, shared={"payments": "full"}), key_of("crypto_user", 5, "ledger"))
+    hold_keys(world, *own_keys, LEDGER, CARDS)
+    world.tokens.held[CLUSTER] = [usable(key) for key in own_keys]
+    (tmp_path / "key.bin").write_bytes(bytes(range(32)))
+    line = "key " + line.format(folder=tmp_path)
+    checked = run(world, tmp_path, line, *BOTH)
+    assert checked.code == code
+    assert "already has a key with the label" in checked.out + checked.err
+    assert "not checked" not in checked.out + checked.err
+    unchecked = run(world, tmp_path, line)
+    assert "not checked whether" in unchecked.out + unchecked.err
+
+
+def test_a_rotation_in_place_renames_the_certificate_of_the_old_key(world, tmp_path):
+    private = key_of("crypto_user", 5, "signer", "private-key", key_type="rsa")
+    hold_keys(world, private)
+    key = replace(as_key(private), key_type="RSA", bits=2048, attributes=frozenset({"sign"}))
+    certificate = Key(identity=key.identity._replace(object_class=ObjectClass.CERTIFICATE), key_type="")
+    world.tokens.held[CLUSTER] = [key, certificate]
+    for line in ("rotate signer --rename-old old", "rename 'pkcs11:object=signer;type=cert' old"):
+        ran = run(world, tmp_path, f"key {line} --dry-run")
+        assert ran.code == ExitCode.OK, ran.err
+        assert "set label old of certificate signer" in ran.out
+
+
+def test_a_client_host_is_no_token(world, tmp_path):
+    ran = run(world, tmp_path, "key list --on app1")
+    assert ran.code == ExitCode.CONFLICT
+    assert "put it first among the clients" in ran.err

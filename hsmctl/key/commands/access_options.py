@@ -55,14 +55,14 @@ def with_access_options(function: Callable[..., int]) -> Callable[..., int]:
     return call
 
 
-def check_access(choice: TokenChoice, access: KeyAccess, *, allow_duplicate: bool) -> None:
-    """Refuse access that the new key could not get, and warn about approvers who are not registered."""
+def check_access(choice: TokenChoice, access: KeyAccess, label: bytes, *, allow_duplicate: bool) -> None:
+    """Refuse access that the new key could not get, and warn about approvers and labels that are in doubt."""
     if not access.users:
         return
     from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
 
     service = choice.session.connection.use(NewKeyAccess)
-    for warning in service.check(choice.single_token()[0], access, allow_duplicate=allow_duplicate):
+    for warning in service.check(choice.single_token()[0], access, label, allow_duplicate=allow_duplicate):
         choice.session.out.say("warning: " + warning)
 
 

@@ -39,7 +39,7 @@ from hsmctl.key.share import KeyShare
 from hsmctl.token.replicas import as_crypto_user
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
-from hsmctl.token.rules.key_pairs import group_of, group_pairs, other_halves, with_unknown_half
+from hsmctl.token.rules.key_pairs import group_of, other_halves, with_unknown_half
 from hsmctl.token.rules.key_purpose import parse_attributes
 from hsmctl.token.token_opener import no_hsm_error
 
@@ -240,13 +240,13 @@ def rename_key(
 ) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
     selection = _choose_keys(choice, (key,), "", _one_of_equal_keys, pair=pair)
-    wanted = {"label": label.encode(errors="surrogateescape")}
+    encoded = label.encode(errors="surrogateescape")
     return run_change(
         session,
         options,
         lambda: selection.with_warnings(
-            session.connection.use(KeyChange).plan_set(
-                _scope(choice, selection.names, bundle), selection.pick, wanted, seconds=choice.seconds
+            session.connection.use(KeyChange).plan_rename(
+                _scope(choice, selection.names, bundle), selection.pick, encoded, seconds=choice.seconds
             )
         ),
     )
@@ -315,12 +315,12 @@ def copy_keys(
         with choice.owner_named():
             wanted = None
             if keys or terms:
-                wanted = _choose_keys(choice, keys, terms, changes_them=False)
+                wanted = _choose_keys(choice, keys, terms)
             return _replicate(session, options, wanted, (source, target), client, admin, crypto_user)
     if client or admin != ADMIN_NAME:
         raise UsageError("cannot use --client or --admin", "they work only with --replicate", "add --replicate")
     with choice.owner_named():
-        selection = _choose_keys(choice, keys, terms, changes_them=False)
+        selection = _choose_keys(choice, keys, terms)
     _token_of_all(choice, selection.names)
 
     def plan() -> Plan:
@@ -482,7 +482,6 @@ def _choose_keys(
     key_named: Callable[[KeyName, Sequence[Key]], Key] | None = None,
     *,
     pair: bool = False,
-    changes_them: bool = True,
 ) -> _Selection:
     """Choose the keys by names or by filter; `pair` adds the other halves."""
     if bool(names) == bool(terms.strip()):
@@ -496,8 +495,6 @@ def _choose_keys(
     pick: ChooseKeys
     if key_names:
         pick = partial(_by_names, key_names, key_named or _one_key)
-        if changes_them:
-            pick = _without_foreign_public_keys(choice, pick)
     else:
         pick = partial(_filtered, choice, KeyFilter(choice, terms, for_change=True), warnings)
     if pair:
@@ -510,19 +507,6 @@ def _by_names(
 ) -> list[Key]:
     """The key of each name, without repeats."""
     return list(dict.fromkeys(key_named(name, keys) for name in names))
-
-
-def _without_foreign_public_keys(choice: TokenChoice, pick: ChooseKeys) -> ChooseKeys:
-    """The same choice; the name of another user's pair matches its public key, which only that user can change."""
-
-    def own(keys: Sequence[Key]) -> Sequence[Key]:
-        chosen = pick(keys)
-        public_keys = {key for key in chosen if key.identity.object_class is ObjectClass.PUBLIC}
-        if public_keys and (lone_keys := [group.key for group in group_pairs(keys) if group.key in public_keys]):
-            choice.check_owner(lone_keys)
-        return chosen
-
-    return own
 
 
 def _filtered(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:

@@ -126,7 +126,7 @@ def generate_key(
     with choice.hints_completed(), choice.token_named():
         replicas = choice.whole_cluster()
         session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))
-        check_access(choice, access, allow_duplicate=allow_duplicate)
+        check_access(choice, access, spec.label, allow_duplicate=allow_duplicate)
         created = session.connection.use(Keys).generate(
             replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate, access=access
         )

@@ -179,7 +179,7 @@ def import_key(
     if imported.purpose and not wanted.purpose and not wanted.attributes:
         wanted = replace(wanted, purpose=imported.purpose)
     check_change_allowed(session, choice, break_glass)
-    check_access(choice, wanted.access, allow_duplicate=wanted.allow_duplicate)
+    check_access(choice, wanted.access, wanted.label, allow_duplicate=wanted.allow_duplicate)
     key, *certificates = session.connection.use(KeyImportExport).import_object(
         choice.single_token(), imported, wanted, seconds=choice.seconds
     )

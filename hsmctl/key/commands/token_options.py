@@ -11,7 +11,7 @@ import click
 
 from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue, fill_blank
-from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token
@@ -21,7 +21,6 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, crypto_user_option, t
 from hsmctl.cli.session import Session, named
 from hsmctl.token.replicas import as_crypto_user, cluster_tokens, missing_setting
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
-from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName, NoSuchKey
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
@@ -108,24 +107,6 @@ class TokenChoice:
             why = f"{error.why}; the keys of {some(not_searched)} were not searched"
             return Conflict(error.what, why, error.hint + "; or, " + self.advice_to_act_as(not_searched))
         return None
-
-    def check_owner(self, keys: Sequence[Key]) -> None:
-        """Raise Conflict if cloudhsm-cli reports that one of these visible keys belongs to another user."""
-        connection = self.session.connection
-        replica = self.replicas(self.names[0].uri)[0]
-        if not replica.cluster_id or not connection.host_names(replica.cluster_id):
-            return
-        from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
-
-        try:
-            reports = connection.use(ClusterKeys).reports(replica, keys, self.seconds)
-        except (Conflict, DeviceError, Unreachable):
-            return  # the HSM itself refuses the change
-        user = connection.login(replica).user.lower()
-        for key, report in zip(keys, reports, strict=True):
-            if report and report.owner not in ("", user):
-                why = f"it belongs to {printable(report.owner)}"
-                raise Conflict(f"cannot change {key.identity}", why, self.advice_to_act_as([report.owner]))
 
     def advice_to_act_as(self, users: Sequence[str]) -> str:
         """How to repeat the command as one of these crypto users; of several, the operator must choose."""
@@ -235,6 +216,13 @@ class TokenChoice:
         if entry:
             return named(session.replicas(self.cluster), [name])
         name = token_or_cluster(session, name)
+        if not is_id(name) and any(client.name == name for client in context.clients):
+            raise Conflict(
+                f"no HSM or token {name}",
+                f"{name} is a client host, and key commands use the first one that serves the cluster",
+                f"leave out --on; to use {name}, put it first among the clients in the file that this shows: "
+                + Command("config path", cluster=None),
+            )
         if is_id(name) and self.cluster in (None, name):
             return key_replicas(session, name, self.user)
         return named(key_replicas(session, self.cluster, self.user), [name])

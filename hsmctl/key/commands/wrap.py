@@ -186,7 +186,7 @@ def unwrap_key(
     data = read_all(file, "wrapped key", choice.seconds)
     unwrapping = choice.key_name(by)
     choice = choice.of(unwrapping.uri)
-    check_access(choice, wanted.access, allow_duplicate=wanted.allow_duplicate)
+    check_access(choice, wanted.access, wanted.label, allow_duplicate=wanted.allow_duplicate)
     key, algorithm = session.connection.use(KeyWrapping).unwrap(
         choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted, seconds=choice.seconds
     )

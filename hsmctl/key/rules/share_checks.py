@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
@@ -101,6 +101,26 @@ def too_many_users(name: str, users: Collection[str]) -> Iterator[Precondition]:
         )
 
 
+def not_owned(key: ReportedKey, user: str) -> Precondition:
+    """The failed check of a user who sees a key, but cannot change or delete it."""
+    name = printable(key.label) or key.reference
+    owner = printable(key.owner)
+    failed = _failed(
+        f"{user} owns {name}",
+        f"{user} does not own {name}",
+        f"it belongs to {owner or 'another user'}, and only the owner can change or delete a key",
+        f"to act as its owner, add --crypto-user {owner or 'USER'}",
+        f"not owned by {user}",
+    )
+    return replace(failed, key_label=name)
+
+
+def owner_checks(keys: Iterable[ReportedKey | None], user: str) -> tuple[Precondition, ...]:
+    """A failed check for each key that is reported to belong to another user; one for both halves of a pair."""
+    failures = (not_owned(key, user) for key in keys if key and key.owners and user not in key.owners)
+    return tuple({(failure.key_label, failure.why): failure for failure in failures}.values())
+
+
 def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Sequence[HsmUser]) -> list[Precondition]:
     """What must hold to change who shares a key; `owner` is the user who logs in."""
     name = printable(key.label) or key.reference
@@ -113,14 +133,7 @@ def _key_checks(
     if wanted.shared:
         yield from too_many_users(name, {*key.shared, *wanted.users})
     if owner not in key.owners:
-        why = f"it belongs to {', '.join(key.owners) or 'another user'}"
-        yield _failed(
-            f"{owner} owns {name}",
-            f"{owner} does not own {name}",
-            why,
-            "name its owner with --owner USER",
-            f"not owned by {owner}",
-        )
+        yield not_owned(key, owner)
     if key.coverage != FULL:
         yield _failed(
             f"every HSM has {name}",

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hsmctl.agent.boot import BOOT, PYTHONS
+from hsmctl.agent.remote import LAB_PLACEHOLDER
 from hsmctl.lab.client.configuration_file import (
     CERTIFICATE_STORAGE,
     COMPONENTS,
@@ -52,7 +53,7 @@ def install(folder: Path) -> Installation:
 
 def _install_library(installation: Installation, python_folder: Path) -> None:
     """Write a placeholder for the PKCS#11 library, and put a script that knows it before each Python of the machine."""
-    note = f"A placeholder of hsmctl's lab. Only hsmctl's agent can use it, started by {python_folder}/python3.\n"
+    note = f"{LAB_PLACEHOLDER} Only the Pythons in {python_folder} can use it: remove the client's setting python\n"
     write_private(installation.library, note.encode())
     pythons = {}
     for name in PYTHONS:

@@ -46,6 +46,9 @@ from hsmctl.lab.hsm.softhsm import change_times, read_object, remove_object, wri
 
 _OWNER = 0xC8534841
 """A vendor-defined attribute of shared copies: the name of the owner."""
+CKA_SHARED = 0x111
+"""CKA_END_DATE, which CloudHSM's keys do not have. It marks shared copies for the library, which cannot read _OWNER."""
+SHARED = b"sharedby"
 MISSING = "missing"
 
 
@@ -188,6 +191,7 @@ class Keyring:
         if user == key.owner:
             raise Refused("", "A key can not be shared with its owner")  # UNCONFIRMED wording
         mark = {_OWNER: Attribute(Kind.BYTES, key.owner.encode())}
+        mark |= stored_values(key.stored, {CKA_SHARED: SHARED}, self.token_key)
         copy = StoredObject(key.stored.generation, {**key.stored.attributes, **mark})
         write_object(self._tokens / user, key.name, copy)
 

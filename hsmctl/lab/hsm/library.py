@@ -22,7 +22,7 @@ from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.hsm import library_mechanisms as mechanisms
 from hsmctl.lab.hsm import library_templates as templates
 from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, MANAGEMENT, USAGE, KeyQuorum
-from hsmctl.lab.hsm.keyring import Keyring
+from hsmctl.lab.hsm.keyring import CKA_SHARED, SHARED, Keyring
 from hsmctl.lab.hsm.library_calls import (
     NO,
     UNAVAILABLE,
@@ -229,6 +229,8 @@ class Library:
         is_certificate = self._form(session, handle).object_class == CERTIFICATE
         if is_certificate:
             self._keep_rate(_WRITES, Ckr.FUNCTION_FAILED)
+        elif self._softhsm.read(session, handle, CKA_SHARED) == SHARED:
+            raise Failed(Ckr.ACTION_PROHIBITED)
         self._softhsm.call("C_DestroyObject", session, handle)
         if is_certificate:
             self._log_certificate("DestroyObject", handle)

@@ -171,6 +171,7 @@ class _ConnectionHandler:
                 **{name: _agent_operation(name) for name in _READING},
                 **{name: self._reporting(_agent_operation(name), self._check) for name in _CREATING},
                 **{name: self._reporting(_agent_operation(name), _no_check, destroys=True) for name in _DESTROYING},
+                "change": self._reporting(_agent_operation("change"), _no_check, rewrites=True),
             },
             listings=LISTINGS,
             authenticate=self._authenticate,
@@ -195,12 +196,14 @@ class _ConnectionHandler:
         """Check that CloudHSM has room for the key."""
         self._node.key_limits.check(arguments)
 
-    def _reporting(self, operation: TokenOperation, check: _Check, *, destroys: bool = False) -> TokenOperation:
-        """Wrap an operation so that it reports the object files that it created or deleted."""
+    def _reporting(
+        self, operation: TokenOperation, check: _Check, *, destroys: bool = False, rewrites: bool = False
+    ) -> TokenOperation:
+        """Wrap an operation so that it reports the object files that it created, rewrote or deleted."""
 
         def run(module: Module, session: ModuleSession, arguments: Mapping[str, Any]) -> Mapping[str, object]:
             check(arguments)
-            call = self._node.begin(self._client.user, destroys=destroys)
+            call = self._node.begin(self._client.user, destroys=destroys, rewrites=rewrites)
             try:
                 return operation(module, session, arguments)
             finally:
@@ -232,8 +235,7 @@ _READING = (
     *("find", "read", "wrap", "token", "use", "verify", "mac-begin", "mac-update", "mac-end"),
     *("bench-key", "bench", "probe"),
 )
-"""The operations that do not change the token. None changes attributes, because CloudHSM's library has no
-C_SetAttributeValue for keys."""
+"""The operations that do not change the token."""
 
 
 def _context(certificate: Path) -> ssl.SSLContext:

@@ -22,7 +22,7 @@ from hsmctl.lab.hsm.limits import KeyLimits, check_size
 from hsmctl.lab.hsm.module_lock import ModuleLock, RestartLock
 from hsmctl.lab.hsm.outbox import ChangeReport, Outbox
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.lab.hsm.softhsm import module_path, object_files, remove_object
+from hsmctl.lab.hsm.softhsm import change_times, module_path, object_files, remove_object, remove_shared_copies
 from hsmctl.lab.hsm.token_copy import copy_tokens
 from hsmctl.lab.hsm.user import HsmUsers
 from hsmctl.token.rules.hsm_limits import limits
@@ -39,6 +39,8 @@ class TrackedCall(NamedTuple):
 
     entry: ChangeReport
     before: frozenset[str]
+    change_times: frozenset[tuple[str, int]] | None = None
+    """For a call that rewrites objects; these are replicated as new ones are."""
 
 
 class Node:
@@ -160,17 +162,23 @@ class Node:
         self.wait_replicated(number)
         return tuple(name for name in names if (self.folder.tokens / user / name).exists())
 
-    def begin(self, user: str, *, destroys: bool = False) -> TrackedCall:
+    def begin(self, user: str, *, destroys: bool = False, rewrites: bool = False) -> TrackedCall:
         """Record that a call follows which may create or delete objects of a user; the lock must be held."""
         before = frozenset(object_files(self.folder.tokens / user))
         self.library.changed_certificate = False
-        return TrackedCall(self._outbox.begin(user, destroys=destroys), before)
+        times = frozenset(change_times(self.folder.tokens / user)) if rewrites else None
+        return TrackedCall(self._outbox.begin(user, destroys=destroys), before, times)
 
     def finish(self, call: TrackedCall) -> int:
         """Report the objects that the call created or deleted; returns the number of the report, 0 without changes."""
         after = set(object_files(self.folder.tokens / call.entry.user))
+        if call.entry.destroys:
+            for name in call.before - after:
+                remove_shared_copies(self.folder.tokens / call.entry.user, name)
         self.lock.look_again()
         changed = call.before - after if call.entry.destroys else after - call.before
+        if call.change_times is not None:
+            changed = {name for name, _ in set(change_times(self.folder.tokens / call.entry.user)) - call.change_times}
         entry = self._outbox.finish(call.entry, tuple(sorted(changed)))
         if not entry.names:
             return 0

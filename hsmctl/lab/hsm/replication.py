@@ -22,7 +22,7 @@ from typing import Protocol, TypeVar
 
 from hsmctl.lab.folder import NodeFolder
 from hsmctl.lab.hsm.object_file import IncompleteObject
-from hsmctl.lab.hsm.softhsm import copy_object, remove_object
+from hsmctl.lab.hsm.softhsm import copy_object, remove_object, remove_shared_copies
 
 T = TypeVar("T")
 
@@ -231,6 +231,7 @@ class Replicator:
                     copy_object(source, target, name)
                 else:
                     remove_object(target, name)
+                    remove_shared_copies(target, name)
             except TimeoutError:
                 return False
             except (OSError, IncompleteObject) as error:

@@ -156,6 +156,17 @@ def remove_object(token: Path, name: str) -> None:
         increase_counter(counter)
 
 
+def remove_shared_copies(token: Path, name: str) -> None:
+    """Delete the copies of a token's object that the other users of its HSM have.
+
+    Raises:
+        TimeoutError: a token is locked.
+    """
+    for other in token.parent.iterdir():
+        if other != token and (other / name).exists():
+            remove_object(other, name)
+
+
 def has_object(token: Path, name: str, stored: StoredObject) -> bool:
     """Whether a token has an object with this name and the same attributes."""
     try:

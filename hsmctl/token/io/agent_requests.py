@@ -63,7 +63,7 @@ class TokenObjects:
         self._ask("destroy", {"key": key_reference(key)})
 
     def change(self, key: Key, template: Template) -> Key:
-        """Change attributes of an object; always refused by CloudHSM's library."""
+        """Change attributes of an object; CloudHSM's library refuses it for keys."""
         return self._one("change", {"key": key_reference(key), "template": to_json(template)})
 
     def describe(self, *, only_to_show: bool = False) -> TokenFacts:
