@@ -142,3 +142,12 @@ def test_counts_do_not_show_that_an_unlisted_user_owns_no_keys(world, tmp_path):
     ran = run(world, tmp_path, "user delete payments --dry-run", "billing")
     assert "owns no keys" not in ran.out
     assert "its counts lack the keys of the last minutes" in " ".join((ran.out + ran.err).split())
+
+
+@pytest.mark.parametrize("line", ["key inventory", "key inventory -o csv", "key list"])
+@pytest.mark.parametrize("count_only_users", [(), ("Billing", "payments")])
+def test_coverage_is_said_once_and_without_advice_about_count_only_users(world, tmp_path, line, count_only_users):
+    context = context_with_passwords(tmp_path, count_only_users=count_only_users)
+    ran = hsmctl(world, *line.split(), context=context, folder=tmp_path)
+    assert (ran.out + ran.err).count("Covers 2 of 4 keys") == 1
+    assert ("passwords." in ran.err or "--all-users" in ran.err) is not bool(count_only_users)

@@ -75,9 +75,8 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
         keys=tuple(key_rows(sorted(visible.keys, key=lambda key: key.identity), label)),
     )
     view = replace(INVENTORY, exports={Format.CSV: _csv, Format.CYCLONEDX: lambda _: _cbom(session, listing)})
-    warnings: tuple[str, ...] = ()
-    if gap := listing.gap:
-        warnings = (joined("; ", (f"the inventory is incomplete. {gap.why}", gap.fix)),)
+    says_scope = out is not None or session.out.format in (Format.TABLE, Format.WIDE)
+    warnings = _gap_warnings(session, listing, says_scope=says_scope)
     has_failed = visible.unreadable or (listing.scope and listing.scope.failures)
     show = partial(
         session.show, view, document, warnings=warnings, code=ExitCode.PARTIAL if has_failed else ExitCode.OK
@@ -88,6 +87,25 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
         code = show()
     session.out.say(f"{Mark.REPORTED.glyph} {out}: {_scope(document)}")
     return code
+
+
+def _gap_warnings(session: Session, listing: AllKeys, *, says_scope: bool) -> tuple[str, ...]:
+    """What is missing, unless the answer says so itself. No password is advised for `count_only_users`."""
+    gap = listing.gap
+    if gap is None:
+        return ()
+    scope = listing.scope
+    why = gap.why
+    fix = gap.fix
+    if scope and not listing.inventory.gap:
+        if says_scope:
+            why = "; ".join(scope.failures)
+        if scope.unlisted and listing.replica.cluster_id:
+            wanted = scope.unlisted_except(session.connection.context_of(listing.replica.cluster_id).count_only_users)
+            if says_scope and not wanted:
+                return ()
+            fix = replace(scope, unlisted=wanted).fix
+    return (joined("; ", (joined(". ", ("the inventory is incomplete", why)), fix)),)
 
 
 @dataclass(frozen=True, slots=True)

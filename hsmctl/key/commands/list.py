@@ -216,8 +216,12 @@ def _show_list(
         verb_name = view.name.replace(".", " ")
         options = {"--all-users": True, "--crypto-user": False}
         command = Command(verb_name, cluster=SAME_CLUSTER, options=options, repeats=True)
+        count_only_users = session.connection.context_of(document.replica).count_only_users
         session.out.flush()
-        session.out.say(f"{scope.line} For all users: " + command)
+        if scope.unlisted and not scope.unlisted_except(count_only_users):
+            session.out.say(scope.line)
+        else:
+            session.out.say(f"{scope.line} For all users: " + command)
     return code
 
 

@@ -83,6 +83,11 @@ class KeyScope:
         """The names of the users in `unlisted`."""
         return tuple(other.user for other in self.unlisted or ())
 
+    def unlisted_except(self, count_only_users: Iterable[str]) -> tuple[UnlistedUser, ...]:
+        """The users in `unlisted` whose keys are wanted; a failure counts for every user."""
+        accepted = {user.lower() for user in count_only_users}
+        return tuple(other for other in self.unlisted or () if other.has_failed or other.user not in accepted)
+
     @property
     def open_users(self) -> tuple[str, ...]:
         """Those of them who may have keys that are not covered."""

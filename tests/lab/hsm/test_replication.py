@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import shutil
 import struct
 import threading
 from pathlib import Path
@@ -125,3 +126,13 @@ def test_tasks_run_between_changes(lab: Lab) -> None:
     lab.submit(ObjectChangeKind.CREATED, "hsm-a", "1.object")
     assert lab.replicator.in_order(lab.names).result(30)["hsm-b"] == ["1.object"]
     lab.replicator.close()
+
+
+def test_a_deleted_key_is_gone_for_the_users_it_was_shared_with(tmp_path: Path) -> None:
+    lab = Lab(tmp_path)
+    lab.put("hsm-b", "a.object")
+    other_token = lab.token("hsm-b").with_name("other")
+    shutil.copytree(lab.token("hsm-b"), other_token)
+    assert lab.submit(ObjectChangeKind.DESTROYED, "hsm-a", "a.object").wait(10)
+    lab.replicator.close()
+    assert not list(object_files(other_token))
