@@ -285,6 +285,8 @@ class ClientUpdates(Service):
         left_behind = self._left_behind(cluster, hsms, hosts, required)
         self._store_problems(cluster, hsms, hosts, left_behind)
         self.use(KeyAvailability).remember(cluster, hosts.states)
+        for state in hosts.states:  # another cluster can get the addresses that a host had before
+            self.use(ExpectedClients).remember(state)
         step_results = {**step_results, **_host_results(cluster, hsms, hosts)}
         if left_behind and required.required_hosts and not required.allow_stale:
             return {**step_results, _LEFT_BEHIND: json.dumps(list(left_behind))}

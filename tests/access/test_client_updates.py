@@ -12,6 +12,7 @@ from support.world import CLUSTER, HSMS, World, lab_context, three_hsms
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.host.rules.client_check import UNCONFIGURED
+from hsmctl.net.expected_clients import ExpectedClients
 
 OLD = tuple(hsm.address for hsm in three_hsms().hsms)
 CONFIRM = ("--confirm", CLUSTER[-6:])
@@ -251,3 +252,15 @@ def test_the_availability_check_is_judged_with_the_number_of_hsms(fleet: Fleet, 
     assert ("app1 refuses every key" in fleet.run("status", "--host").out) != is_on
     fleet.plane.held[CLUSTER] = three_hsms()
     assert "refuses every key" not in fleet.run("status").out
+
+
+def test_an_updated_host_is_still_expected_when_another_cluster_gets_its_old_address(fleet: Fleet) -> None:
+    fleet.run("client", "check")
+    for hsm_id in HSMS:
+        assert fleet.run("hsm", "replace", hsm_id, *CONFIRM, UPDATE).code == 0
+    hsm = replace(three_hsms().hsms[0], hsm_id="hsm-zzzzzzzzzzz")
+    other = replace(three_hsms(), cluster_id=OTHER, hsms=(hsm,))
+    fleet.plane.held[OTHER] = other
+    expected = fleet.hsmctl(lab_context(), folder=fleet.folder).use(ExpectedClients)
+    assert expected.foreign(fleet.plane.held[CLUSTER]) == {}
+    assert expected.foreign(other) == {"app1": CLUSTER, "app2": CLUSTER}
