@@ -4,6 +4,7 @@ import json
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import replace
+from datetime import timedelta
 from decimal import Decimal
 from hashlib import sha256
 
@@ -14,6 +15,7 @@ from support.sync.applications import hold_keys, owned_key, stored_password
 from support.world import CLUSTER, HSMS, NOW, REGION, ZONES, lab_context
 
 from hsmctl.access.signing_keys import SigningKeyOpener
+from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, policy
 from hsmctl.base.errors import Unreachable
@@ -87,6 +89,15 @@ def test_every_difference_is_named(world):
     ]
     assert "the manifest is 4 h newer than the backup" in ran.out
     assert (ran.code, world.left()) == (1, set())
+
+
+def test_no_older_backup_is_advised_if_the_manifest_is_newer_than_the_backup(world):
+    older = Backup(backup_id="backup-older", state=BackupState.READY, cluster_id=CLUSTER, created=NOW - timedelta(1))
+    world.plane.backup_list += (older,)
+    world.backup.keys = world.backup.keys[1:]
+    ran = world.drill()
+    assert "after the next backup: hsmctl backup drill" in ran.out
+    assert "backup-older" not in ran.out
 
 
 def with_application(folder):

@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import Any
 
 from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
@@ -83,6 +84,9 @@ def judged(base: DrillResult, manifest: Manifest, restored: RestoredContents) ->
     if found:
         says = str(found[0]) + (f", and {counted(len(found) - 1, 'more difference')}" if found[1:] else "")
         notes = (_time_between(manifest.taken_at, base.backup_at), *notes)
+        if manifest.taken_at > base.backup_at:
+            # An older backup would lack the keys made in between too.
+            base = replace(base, fix="after the next backup: " + Command("backup drill", cluster=base.cluster_id))
         return replace(base, verdict=DrillVerdict.FAILED, says=says, differences=found[:_MOST_DIFFERENCES], notes=notes)
     if restored.unread:
         users = user_names([*restored.unread])
