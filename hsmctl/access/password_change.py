@@ -33,7 +33,7 @@ from hsmctl.base.secret import Secret, Source
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.operation import Operation, StepResults, StepState
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
@@ -209,13 +209,22 @@ class PasswordChanges(Service):
         steps += [replace(step, inputs={**step.inputs, **setting_inputs}) for step in setting_steps]
         says = f"replace the old password in {storage.says}"
         steps.append(access.step(AccessAction.PROMOTE_PASSWORD, says, Effect.CHANGE, inputs))
-        if rotation.has_stale(storage):
+        preconditions = []
+        setting = rotation.setting_of_pending(storage)
+        if setting and setting.state is StepState.DONE and _is_own_password(access, user.name):
+            preconditions.append(_unfinished_rotation(user.name, storage))
+        elif setting:
+            warnings.append(
+                f"an unfinished change may have set the password in {pending.says}; if it has, and {user.name} must"
+                f" log in before this change is done, first copy that password to {storage.says}"
+            )
+        elif rotation.has_stale(storage):
             warnings.append(f"{pending.says} holds a password from before this change, which is not used")
         key = password_key(self.connection.context_of(cluster).user, user.name)
         name_place = own_section(self.context, cluster, self.account.described).command({key: PASSWORD_SOURCE})
         fix = "add --sink WHERE with an empty place, then name that place: " + name_place
         sole_use = replace(sharing.sole_use(cluster, user.name, place), fix=fix)
-        return PasswordPlan(steps=tuple(steps), preconditions=(sole_use,), warnings=tuple(warnings))
+        return PasswordPlan(steps=tuple(steps), preconditions=(sole_use, *preconditions), warnings=tuple(warnings))
 
     def _plan_given(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], place: str
@@ -441,6 +450,18 @@ def setting_uses(step: Step, earlier_results: StepResults) -> Uses:
     admin = admin_uses(step, earlier_results)
     place = place_uses(step.inputs.get("sink", ""))
     return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
+
+
+def _unfinished_rotation(name: str, storage: PasswordStorage) -> Precondition:
+    """The refusal to log in with a replaced password, and to overwrite the pending one, which the HSMs have."""
+    pending = storage.pending()
+    return Precondition(
+        what=f"{storage.says} holds the current password of {name}",
+        problem=f"{storage.says} holds an old password of {name}",
+        holds=False,
+        why=f"an unfinished change has set the one in {pending.says}",
+        fix=f"copy that password to {storage.says}; if you have stored a newer one since, remove {pending.says}",
+    )
 
 
 def _is_own_password(access: AdminAccess, name: str) -> bool:

@@ -14,7 +14,7 @@ from hsmctl.access.passwords import Passwords, new_password
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import REPLACED_SUFFIX, Secret
-from hsmctl.change.rules.operation import OperationState
+from hsmctl.change.rules.operation import OperationState, StepRecord
 from hsmctl.connection import Service
 
 FINGERPRINT = "new_password_fingerprint"
@@ -83,6 +83,16 @@ class PasswordRotation(Service):
         operations = self.connection.operations.all()
         refused_operations = (operation for operation in operations if operation.state is OperationState.REFUSED)
         return all(operation.found.get(FINGERPRINT) != fingerprint(password) for operation in refused_operations)
+
+    def setting_of_pending(self, storage: PasswordStorage) -> StepRecord | None:
+        """The step that has, or may have, set the pending password, unless that password is in place too."""
+        password = storage.pending().read()
+        if password is None or holds(storage, password):
+            return None
+        for operation in self.connection.operations.all():
+            if operation.found.get(FINGERPRINT) == fingerprint(password):
+                return next((record for record in operation.steps if record.changed), None)
+        return None
 
     def staged(self, storage: PasswordStorage, expected_fingerprint: str) -> Wait[Secret]:
         """The password with this fingerprint: pending, or already in place.

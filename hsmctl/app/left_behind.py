@@ -98,6 +98,7 @@ class _Rules:
             KeyAction.COPY_KEY: self._copied_key,
             AccessAction.CREATE_USER: self._user,
             ClusterAction.CREATE_ADMIN: self._user,
+            AccessAction.CHANGE_PASSWORD: self._password,
             RepairAction.HOLD: self._hold,
             IntegrationAction.REQUEST_CERTIFICATE: self._request,
             IntegrationAction.SAVE_FILES: self._saved_files,
@@ -287,6 +288,16 @@ class _Rules:
         cluster = self.operation.found["cluster_id"]
         remove = self._command("user delete", name, cluster=cluster)
         return LeftBehind(kind="user", says=f"user {name} of {cluster}", remove=remove)
+
+    def _password(self, record: StepRecord) -> LeftBehind:
+        staging = {each.step.action: each for each in self.operation.steps}.get(AccessAction.STAGE_PASSWORD)
+        if staging is None or self._is(AccessAction.PROMOTE_PASSWORD, StepState.DONE):
+            return _change(record)
+        says = (
+            f"a new password of {record.step.inputs['name']} on the HSMs, while {record.step.inputs['sink']} may hold"
+            f" the old one; if the HSMs refuse that, copy the pending password of step {staging.number} there"
+        )
+        return LeftBehind(kind="change", says=says)
 
     def _hold(self, record: StepRecord) -> LeftBehind:
         cluster = record.step.inputs["cluster_id"]

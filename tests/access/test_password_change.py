@@ -178,6 +178,30 @@ def test_a_stale_pending_password_is_not_set_and_an_admins_is_not_lost(any_vault
     assert LEAKED in str([files, vars(any_vault.stored), keyring.get_keyring().entries])
 
 
+def test_an_abandoned_change_leads_to_the_password_that_the_hsms_have(any_vault: Vault) -> None:
+    storage = any_vault.storage("admin")
+    any_vault.change("admin")
+    any_vault.forget_journal_after("step-done", 3)
+    storage.pending().put(any_vault.password("admin"))
+    storage.replace(Secret(ADMIN_PASSWORD))
+    abandoned = any_vault.run(f"operation abandon {any_vault.operation.operation_id} --reason killed")
+    assert "copy the pending password of step 2" in " ".join(abandoned.out.split())
+    refused = any_vault.change("admin", code=5)
+    assert f"has set the one in {storage.pending().says}" in " ".join((refused.out + refused.err).split())
+    assert storage.pending().read() == any_vault.password("admin")
+    storage.replace(storage.pending().read())
+    any_vault.change("admin")
+    assert storage.read() == any_vault.password("admin")
+
+
+def test_a_pending_password_that_may_be_set_is_not_called_unused(vault: Vault) -> None:
+    vault.consoles.loses_answers = True
+    vault.change("admin", code=3)
+    vault.run(f"operation abandon {vault.operation.operation_id} --reason lost")
+    planned = vault.change("admin", "--dry-run")
+    assert "may have set the password in" in " ".join((planned.out + planned.err).split())
+
+
 def test_an_admins_old_password_is_kept_and_a_restore_says_where(any_vault: Vault) -> None:
     assert f"was in {any_vault.sink('admin')}" in any_vault.run(RESTORE).out
     any_vault.change("admin")
