@@ -40,6 +40,7 @@ from hsmctl.sync.rules.last_copy import (
     no_last_copy,
     uneven_copies,
     unlisted_copies,
+    unseen_loss_warnings,
     user_remains,
     why_incomplete,
     with_earlier_waiver,
@@ -80,7 +81,8 @@ class RemovalCheck(Service):
                 steps.append(checked_step)
             else:
                 steps.append(step)
-        return replace(plan, steps=tuple(steps)).waiving({LAST_COPY_WAIVER: last_copy_reason})
+        warnings = (*plan.warnings, *unseen_loss_warnings(cluster.cluster_id, risks))
+        return replace(plan, steps=tuple(steps), warnings=warnings).waiving({LAST_COPY_WAIVER: last_copy_reason})
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """The playbook for clusters with the reader of this check, which every deletion gets that lacks it."""
@@ -160,6 +162,7 @@ class _Search:
             owners_to_list=self._owners_to_list(at_risk, copies, report.evidence),
             obstacle=self._obstacle,
             rests_on_counts=bool(not self._lists_keys or self._failure or report.evidence.unlisted_owners),
+            smallest_gap=report.smallest_gap,
         )
 
     def _check(self) -> CoverageReport:

@@ -341,6 +341,15 @@ def test_the_plan_names_the_users_whose_keys_were_not_listed(world, stored):
     assert "the keys of bob were not listed" in planned(world, stored, line).out
 
 
+@pytest.mark.parametrize("busy", [False, True])
+def test_unlisted_keys_get_a_warning_if_the_counts_can_miss_their_loss(world, stored, busy):
+    add_bob(world)
+    if busy:
+        world.estate.keys |= {A: (500.0, 510.0) * 15, B: (505.0,) * 30, C: (510.0, 500.0) * 15}
+    ran = planned(world, stored, f"hsm remove {SICK}")
+    assert ("keys of bob that no remaining HSM has would be lost" in " ".join((ran.out + ran.err).split())) == busy
+
+
 def test_a_user_that_only_an_unreached_hsm_counts_is_a_last_copy(world):
     world.estate.free_users |= {A: (1019.0, 1019.0), B: (1020.0, 1020.0), C: (1020.0, 1020.0)}
     world.consoles.cluster.connected.discard(A)

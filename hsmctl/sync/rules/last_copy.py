@@ -86,6 +86,8 @@ class RemovalRisks:
     """Why the HSMs were not read one by one."""
     rests_on_counts: bool = False
     """Whether there may be keys that only the counts show."""
+    smallest_gap: int = 1
+    """The fewest keys whose loss the counts would show."""
 
 
 def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
@@ -279,6 +281,17 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
         )
         return unknown.waived_by(inputs.unchecked_reason)
     return replace(base, holds=True, why=_with_unlisted(risks.basis, risks))
+
+
+def unseen_loss_warnings(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
+    """Warn if the deletion can lose keys that neither a listing nor the counts would show."""
+    if risks.unlisted_owners and risks.smallest_gap > 1:
+        yield (
+            f"keys of {printable(some(sorted(risks.unlisted_owners)))} that no remaining HSM has would be lost: they"
+            f" were not listed, and the counts can miss a gap of fewer than {risks.smallest_gap:,} keys; "
+            + Command("sync check", cluster=cluster_id)
+            + " lists the keys of every crypto user whose password is stored"
+        )
 
 
 def _with_unlisted(why: str, risks: RemovalRisks) -> str:
