@@ -723,6 +723,8 @@ class ClientSetups(Service):
                 self.use(NetProbes).remember_connection(cluster, host, _configured_addresses(cli))
             return finding(level=FindingLevel.OK, says=says)
         level = FindingLevel.WARN if connected else FindingLevel.BAD
+        if any(other.component == "cli" and other.what == "addresses" and other.fix for other in findings):
+            return finding(level=level, says=says, fix="fix the addresses of cli first")
         return finding(level=level, says=says, fix=self._unconnected_fix(cluster, host, probe))
 
     def _unconnected_fix(self, cluster: Cluster, host: str, probe: Command) -> str:
@@ -731,7 +733,8 @@ class ClientSetups(Service):
         step = unconnected_step(host, probe, Situation(cluster=cluster, now=now, observations=looks))
         if step.command == probe:
             return probe
-        return f"{step.sentence.removesuffix('.')}: " + step.command
+        support = f"{step.sentence.removesuffix('.')}: " + step.command
+        return "if the last test of the paths is older than this fault, repeat it: " + probe + ". Otherwise: " + support
 
     def _ca_expiry(self, pem: str, cluster: Cluster) -> datetime | None:
         """When the CA expires; None if it is not the cluster's."""

@@ -97,6 +97,19 @@ def test_a_count_that_may_include_a_degraded_hsm_is_not_called_all_active_hsms()
     assert "connected to 2 of 3 ACTIVE or DEGRADED HSMs" in ran.out
 
 
+def test_a_missing_address_explains_a_missing_connection() -> None:
+    made = world()
+    made.clients.hosts["app1"] = ("127.16.1.10", "127.16.2.10")
+    made.consoles.cluster.connected.pop()
+    assert "next: fix the addresses of cli first" in hsmctl(made, "client", "check", "app1").out
+
+
+def test_key_operations_are_not_called_possible_on_a_host_that_cannot_connect() -> None:
+    made = world()
+    made.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    assert "Key operations are possible on app2" in hsmctl(made, "client", "check").out.splitlines()
+
+
 def test_the_client_is_tried() -> None:
     made = world()
     made.consoles.cluster.connected.pop()

@@ -265,6 +265,20 @@ def test_the_refusal_to_replace_a_failed_hsm_says_why_and_prints_a_command_that_
     assert hsmctl(world, *words, context=stored).code == ExitCode.OK
 
 
+def test_a_new_key_that_is_gone_while_an_hsm_is_down_is_not_left_to_another_check(world, stored):
+    list_keys(world, "kek", coverage="full")
+    hsmctl(world, "sync", "check", context=stored)
+    (kek,) = world.consoles.cluster.keys
+    world.consoles.cluster.keys = (kek, replace(kek, reference="0x2", label="job", coverage="inconsistent"))
+    assert "job is new" in hsmctl(world, "sync", "check", context=stored).out
+    world.consoles.cluster.keys = (kek,)
+    world.consoles.cluster.connected.discard(SICK)
+    refused = planned(world, stored, f"hsm remove {SICK} {UNEQUAL}")
+    assert (refused.code, "follow the steps" in refused.out) == (ExitCode.CONFLICT, False)
+    assert "it was deleted since, or is only on an HSM that does not answer" in refused.out
+    assert planned(world, stored, f"hsm remove {SICK} {UNEQUAL} {LAST_COPY}").code == ExitCode.OK
+
+
 def test_no_override_is_advised_for_a_failed_hsm_that_may_hold_a_last_copy(world, stored):
     world.estate.keys[SICK] = ()
     world.estate.sick = {SICK}

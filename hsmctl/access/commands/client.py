@@ -441,7 +441,10 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     if untested_hosts:
         names = ", ".join(untested_hosts)
         yield f"Skipped the connection test on {names} (needs cloudhsm-cli and an initialized, ACTIVE HSM)"
-    yield from _key_operations_lines(document.key_operations)
+    failing_hosts = {row.host for row in document.findings if row.level == FindingLevel.BAD}
+    yield from _key_operations_lines(
+        [result for result in document.key_operations if not (result.possible and result.host in failing_hosts)]
+    )
     if document.sync_check:
         yield document.sync_check
 

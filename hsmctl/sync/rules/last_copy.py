@@ -26,7 +26,7 @@ from hsmctl.cluster.rules.count_gaps import FRESH, by_minute, is_quiet, latest, 
 from hsmctl.cluster.rules.lasting_gaps import present_gap
 from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER
 from hsmctl.host.rules.user import FULL, HsmUser, Trouble
-from hsmctl.state.rules.observation import RECENT, Finding, Observation, Subject, Topic
+from hsmctl.state.rules.observation import RECENT, Finding, Observation, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -67,6 +67,8 @@ class CopyAtRisk:
     is_user: bool = False
     is_unlisted: bool = False
     """Whether only the counts show it; it is then named after its HSM."""
+    is_out_of_reach: bool = False
+    """Whether no check can settle it while an HSM does not answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -166,6 +168,13 @@ def copies_at_risk(
     """These problems by name; unless all users were listed, also counts in which every remaining HSM lacks one."""
     for problem in problems:
         finding = problem.finding
+        if finding.key and _is_new_and_gone(finding, report.evidence):
+            says = (
+                f"key {printable(finding.key.label)} was new at {instant(problem.found_in.at)}, and the HSMs that "
+                "answer do not list it: it was deleted since, or is only on an HSM that does not answer"
+            )
+            yield CopyAtRisk(finding.key.label or finding.name or finding.says, says, is_out_of_reach=True)
+            continue
         says = finding.says
         if problem.found_in.at < began:
             says += f" (seen {instant(problem.found_in.at)})"
@@ -176,6 +185,15 @@ def copies_at_risk(
         is_unexplained = gap.kind is EvidenceKind.COUNT and gap.name == USER_METRIC and not lists_all_users
         if is_unexplained and gap.hsms and {*gap.hsms} >= _remaining(report.evidence, leaving):
             yield CopyAtRisk("", gap.sentence, is_user=True)
+
+
+def _is_new_and_gone(finding: Finding, evidence: ClusterEvidence) -> bool:
+    """Whether a key that was being copied is absent from a whole listing of its owner on only some HSMs."""
+    if not (finding.is_new and finding.key) or evidence.reaches_all or evidence.keys is None:
+        return False
+    if finding.subject not in map(keys_of, evidence.as_users) or (evidence.total or 0) > len(evidence.keys):
+        return False
+    return not KeyIndex(map(seen_key, evidence.keys)).same_as(finding.key)
 
 
 def unlisted_copies(
@@ -326,9 +344,10 @@ def _stored_name(copy: CopyAtRisk) -> str:
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     users = [copy.name for copy in risks.copies if copy.is_user and copy.name]
     repairs = ["run " + Command("user repair", user, cluster=cluster_id) for user in users[:_MOST_NAMED]]
-    if len(repairs) < len(risks.copies):
+    if len(repairs) < sum(not copy.is_out_of_reach for copy in risks.copies):
         repairs.append("follow the steps of " + Command("sync check", cluster=cluster_id))
-    yield joined(", then ", repairs)
+    if repairs:
+        yield joined(", then ", repairs)
     if any(copy.is_unlisted for copy in risks.copies):
         yield "try again in 5 minutes, if the listed keys have only just gone missing"
     if not all(copy.is_user for copy in risks.copies):
@@ -338,4 +357,7 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
         if risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
         yield "ask AWS Support (" + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"}) + ")"
-    yield waive(LAST_COPY_WAIVER) + " if you accept the loss"
+    if all(copy.is_out_of_reach for copy in risks.copies):
+        yield waive(LAST_COPY_WAIVER) + " if you know of the deletion or accept the loss"
+    else:
+        yield waive(LAST_COPY_WAIVER) + " if you accept the loss"

@@ -254,7 +254,10 @@ def unconnected_step(host: str, probe: str, situation: Situation) -> NextStep:
     reached_ids = {past.hsm_id for past in recent if past.client == host and past.verdict is NetVerdict.REACHABLE}
     if not reached_ids.issuperset(hsm.hsm_id for hsm in situation.cluster.active_hsms):
         return NextStep(StepAction.REPAIR, "Test the path to each HSM", "", probe, due=True)
-    why = f"Every path from {host} is open, so an HSM may have a wrong certificate or require one of the client."
+    why = (
+        f"Every path from {host} was open when last tested, so an HSM may have a wrong certificate "
+        "or require one of the client."
+    )
     return replace(_support(situation, why), due=True)
 
 
