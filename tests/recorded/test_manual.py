@@ -170,7 +170,7 @@ def parse(words: list[str]) -> None:
 def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
     """Variables with a lab, which is gone afterwards."""
     folder = tmp_path_factory.mktemp("manual")
-    places = {"HSMCTL_LAB_HOME": "lab", "HSMCTL_STATE_HOME": "state", "HSMCTL_CONFIG": "config.toml", "HOME": "."}
+    places = {"HSMCTL_LAB_HOME": "state/lab", "HSMCTL_STATE_HOME": "state", "HSMCTL_CONFIG": "config.toml", "HOME": "."}
     aws = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_ENDPOINT_URL": "http://127.0.0.1:9"}
     found = {name: str(folder / place) for name, place in places.items()} | aws
     found |= {"PATH": f"{folder}:{Path(sys.executable).parent}:{os.environ['PATH']}", "LANG": "C.UTF-8"}
@@ -196,6 +196,8 @@ def test_examples_of_the_lab_run_as_printed(name: str, environment: dict[str, st
     script = "".join(f"{{ {line}\n}} >{n}.printed 2>&1; echo $? >{n}.code\n" for n, (line, _) in enumerate(steps))
     if name == HAS_OWN_CONTEXT:
         script = f"hsmctl lab reset --yes && hsmctl lab up --hsms 2 --seed-keys 0 || exit\n{script}"
+    if "HSMCTL_STATE_HOME=" in script:  # a reader's lab is in the state folder, and is not found from another
+        script = f"unset HSMCTL_LAB_HOME\n{script}"
     subprocess.run(["bash", "-c", script], env=environment, cwd=tmp_path, check=True)
     for n, (line, shown) in enumerate(steps):
         printed = (tmp_path / f"{n}.printed").read_text()
@@ -226,7 +228,7 @@ def test_shown_output_may_differ_only_in_ids_times_and_what_it_leaves_out(shown:
 
 def runs(block: list[tuple[str, str]]) -> bool:
     """Whether every command of the block is about the lab, or needs none."""
-    ours = [line for line, _ in block if "hsmctl" in line]
+    ours = [line for line, _ in block if re.search("hsmctl(?!-lab/)", line)]
     in_lab = all(re.search(r"--lab|hsmctl (lab|explain|integration guide|posture verify) ", line) for line in ours)
     return bool(ours) and in_lab and not any(map(TAKES_DOWN.search, ours))
 
