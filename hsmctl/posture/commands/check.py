@@ -126,6 +126,8 @@ def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterato
         yield from wrapped("  –", says.split(), page.width, 4)
     if len(seen) > len(listed):
         yield f"  – and {len(seen) - len(listed)} more (-o wide)"
+    for says in dict.fromkeys(each.says for each in row.observations if each.waiver):
+        yield from wrapped("  –", f"waived: {says}".split(), page.width, 4)
     if row.outcome == PostureOutcome.BROKEN:
         yield from wrapped("  why", f"{row.why} ({row.basis})".split(), page.width, 8)
     yield from dict.fromkeys(f"  next: {observation.fix}" for observation in listed if observation.fix)
