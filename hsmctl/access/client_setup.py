@@ -734,7 +734,7 @@ class ClientSetups(Service):
         if step.command == probe:
             return probe
         support = f"{step.sentence.removesuffix('.')}: " + step.command
-        return "if the last test of the paths is older than this fault, repeat it: " + probe + ". Otherwise: " + support
+        return support + ". If that test is older than this fault, first repeat it: " + probe
 
     def _ca_expiry(self, pem: str, cluster: Cluster) -> datetime | None:
         """When the CA expires; None if it is not the cluster's."""
