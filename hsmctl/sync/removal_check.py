@@ -18,7 +18,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import deletions_from
-from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER, awaiting_new_counts, has_keys
+from hsmctl.cluster.rules.safety_checks import AWAITS_COUNTS, LAST_COPY_WAIVER, awaiting_new_counts, has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.user import HsmUser
@@ -267,6 +267,24 @@ def _leaving(step: Step, plan: Plan) -> tuple[str, ...]:
     The last HSM of a cluster counts as remaining, because the cluster is restored from its backup.
     """
     return tuple(deletion.hsm for deletion in deletions_from(step, plan) if not deletion.last)
+
+
+def with_typed_reason(plan: Plan) -> Plan:
+    """The plan whose deletions accept uncounted keys, if the reason for that was given after it was made."""
+    reasons = {check.waiver: check.waived for step in plan.steps for check in step.preconditions if check.waived}
+    reason = reasons.get("--allow-unequal") or reasons.get(LAST_COPY_WAIVER)
+    if not reason:
+        return plan
+
+    def told(check: Precondition) -> Precondition:
+        if AWAITS_COUNTS in check.inputs:
+            return replace(check, inputs={**check.inputs, AWAITS_COUNTS: reason})
+        if check.key == SafetyCheck.LAST_COPY:
+            return replace(check, inputs=replace(LastCopyInputs.of(check.inputs), unchecked_reason=reason).stored())
+        return check
+
+    steps = tuple(replace(step, preconditions=tuple(map(told, step.preconditions))) for step in plan.steps)
+    return replace(plan, steps=steps)
 
 
 def _with_check(step: Step, check: Precondition) -> Step:

@@ -19,7 +19,7 @@ from hsmctl.cli.view import View
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.commands.hsm_output import HsmRow, hsm_table, read_hsm_rows
 from hsmctl.cluster.hsms import Hsms
-from hsmctl.cluster.rules.hsm_steps import find_hsm
+from hsmctl.cluster.rules.hsm_steps import catch_up_step, compare_counts_step, find_hsm
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 
@@ -149,6 +149,7 @@ def replace_hsm(
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
         replacement = session.with_guards(session.connection, replacement, waivers)
         old_hsm = find_hsm(selected, hsm)
+        replacement = _ready_for_waiver(replacement, selected, old_hsm.hsm_id)
         safety_checks = session.connection.use(SafetyChecks)
         if not _only_lacks_counts(replacement) or not safety_checks.has_failed(selected, old_hsm):
             return replacement
@@ -161,6 +162,15 @@ def replace_hsm(
         return _with_one_fix(replacement, Fix(command=again, says=says))
 
     return run_change(session, options, plan, reads_ahead=True)
+
+
+def _ready_for_waiver(plan: Plan, cluster: Cluster, replaced: str) -> Plan:
+    """A plan that can run only with unequal HSMs allowed does not wait for the old one; a window can still waive it."""
+    if not any(check.waiver == _ALLOW_UNEQUAL for check in plan.unmet):
+        return plan
+    wait_for_all = compare_counts_step(cluster)
+    steps = tuple(catch_up_step(cluster, replaced) if step == wait_for_all else step for step in plan.steps)
+    return replace(plan, steps=steps)
 
 
 def _only_lacks_counts(plan: Plan) -> bool:
