@@ -245,7 +245,9 @@ def _lines(result: UpResult, _: Page) -> Iterator[str]:
         return
     size = f"{counted(result.hsms, 'HSM')} in {counted(result.zones, 'AZ')}"
     outcome = "nothing to change"
-    if result.operation_id:
+    if result.operation_id and result.sync_check == SyncVerdict.NO_DIFFERENCE_SEEN:
+        outcome = "the sync check found no differences"
+    elif result.operation_id:
         outcome = f"sync check: {result.sync_check}"
     mark = Mark.REPORTED
     if result.sync_check == SyncVerdict.INCOMPLETE:
