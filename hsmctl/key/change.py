@@ -152,6 +152,7 @@ class KeyChange(Service):
                 "not deleted",
                 lambda key: Command("key delete", uri(key), cluster=SAME_CLUSTER),
             ),
+            _kept_certificates(chosen, keys, uri),
         )
         return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, tuple(preconditions), warnings)
 
@@ -568,6 +569,26 @@ def _other_keys(chosen: Sequence[Key], keys: Sequence[Key]) -> list[Key]:
     """The objects that are neither certificates, nor chosen, nor halves of a chosen pair."""
     own_halves = {*chosen, *other_halves(chosen, keys)}
     return [key for key in keys if key not in own_halves and key.identity.object_class is not ObjectClass.CERTIFICATE]
+
+
+def certificates_named_like(key: Key, keys: Sequence[Key]) -> list[Key]:
+    """The certificates with a private key's label and id."""
+    if key.identity.object_class is not ObjectClass.PRIVATE:
+        return []
+    identity = key.identity._replace(object_class=ObjectClass.CERTIFICATE)
+    return [other for other in keys if other.identity == identity]
+
+
+def _kept_certificates(chosen: Sequence[Key], keys: Sequence[Key], uri: Callable[[Key], str]) -> str:
+    """A warning about the certificates of private keys that a plan deletes."""
+    certificates = [key for key in keys if key.identity.object_class is ObjectClass.CERTIFICATE and key not in chosen]
+    kept = [certificate for key in chosen for certificate in certificates_named_like(key, certificates)]
+    if not kept:
+        return ""
+    if len(kept) > 1:
+        return f"the certificates of {len(kept)} of these keys are not deleted"
+    delete = Command("key delete", uri(kept[0]), cluster=SAME_CLUSTER)
+    return f"the certificate {kept[0].identity} is not deleted; to delete it, run: " + delete
 
 
 def _unchanged_halves(halves: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:

@@ -18,7 +18,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
-from hsmctl.key.change import ChangeScope, KeyChange, change_uses
+from hsmctl.key.change import ChangeScope, KeyChange, certificates_named_like, change_uses
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference
 from hsmctl.key.key_problems import KeyProblems, cluster_of
 from hsmctl.key.keys import Keys
@@ -169,7 +169,7 @@ class KeyRotation(Service):
         def look(replica: Replica, token: Token) -> tuple[tuple[Key, ...], bool]:
             keys = token.inventory().keys
             key = find_one(token, name, _ROTATABLE, replica.name)
-            old_objects = (key, *group_of(key, keys).public, *_certificates_named_like(key, keys))
+            old_objects = (key, *group_of(key, keys).public, *certificates_named_like(key, keys))
             return old_objects, any(other.identity.label == encoded for other in keys)
 
         encoded = old_label.encode(errors="surrogateescape")
@@ -341,14 +341,6 @@ class KeyRotation(Service):
         if renamed.object_class is ObjectClass.PUBLIC:
             return {}
         return {"made": uri_of(renamed)}
-
-
-def _certificates_named_like(key: Key, keys: Sequence[Key]) -> list[Key]:
-    """The certificates with a private key's label and id, which applications would take for the new key's."""
-    if key.identity.object_class is not ObjectClass.PRIVATE:
-        return []
-    identity = key.identity._replace(object_class=ObjectClass.CERTIFICATE)
-    return [other for other in keys if other.identity == identity]
 
 
 def _name_to_type(token: Token, key: Key, name: KeyName) -> str:

@@ -306,7 +306,7 @@ class RegionReader:
     def __str__(self) -> str:
         if self.context:
             return f"{self.context}/{self.name}"
-        return self.name
+        return self.name or "AWS"
 
 
 @dataclass(frozen=True, slots=True)

@@ -229,6 +229,17 @@ def test_a_rotation_in_place_renames_the_certificate_of_the_old_key(world, tmp_p
         assert "set label old of certificate signer" in ran.out
 
 
+def test_deleting_a_private_key_names_the_certificate_that_stays(world, tmp_path):
+    private = key_of("crypto_user", 5, "signer", "private-key", key_type="rsa")
+    hold_keys(world, private)
+    key = as_key(private)
+    certificate = Key(identity=key.identity._replace(object_class=ObjectClass.CERTIFICATE), key_type="")
+    world.tokens.held[CLUSTER] = [key, certificate]
+    ran = run(world, tmp_path, "key delete 'pkcs11:object=signer;type=private' --dry-run")
+    assert "the certificate signer is not deleted" in ran.out + ran.err
+    assert "type=cert" in ran.out + ran.err
+
+
 def test_a_client_host_is_no_token(world, tmp_path):
     ran = run(world, tmp_path, "key list --on app1")
     assert ran.code == ExitCode.CONFLICT
