@@ -42,17 +42,24 @@ def section_if_needed(context: Context, cluster: Cluster, account: Account) -> C
 
 
 def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> tuple[str, ...]:
-    """A warning for each section that names none of these clusters; None stands for clusters that were not listed."""
+    """A warning for each section that applies to none of these clusters; None if they were not listed."""
     if clusters is None:
         return ()
     existing = [cluster for cluster in clusters if cluster.state is not ClusterState.DELETED]
-    keys = {key for cluster in existing for key in (cluster.cluster_id, cluster.name)}
     names = some([cluster.name or cluster.cluster_id for cluster in existing]) or "none"
-    return tuple(
-        f"the section cluster.{key} matches no cluster here, so its settings were not used (clusters: {names})"
-        for key in context.cluster
-        if key not in keys
-    )
+    warnings = []
+    for key in context.cluster:
+        if any(cluster.cluster_id == key for cluster in existing):
+            continue
+        named = [cluster for cluster in existing if cluster.name == key]
+        if not named:
+            warnings.append(
+                f"the section cluster.{key} matches no cluster here, so its settings were not used (clusters: {names})"
+            )
+        elif all(cluster.cluster_id in context.cluster for cluster in named):
+            by_id = some([f"cluster.{cluster.cluster_id}" for cluster in named])
+            warnings.append(f"the section cluster.{key} was not used, because {by_id} applies; move its settings there")
+    return tuple(warnings)
 
 
 def _uses_section_by_name(context: Context, cluster: Cluster) -> bool:

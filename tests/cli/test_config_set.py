@@ -192,3 +192,11 @@ def test_the_old_place_of_a_password_is_printed(path, key, place, line, shown):
     ran = config(path, line)
     assert shown in ran.err
     assert "hunter2" not in ran.err
+
+
+def test_a_new_section_by_name_warns_of_the_sections_by_id(path):
+    assert "ignored" not in config(path, "set cluster.billing.user ann").err
+    assert "ignored" not in config(path, "set cluster.cluster-a2b3c4d5e6f.user ann").err
+    ran = config(path, "set cluster.payments.user bob")
+    assert ran.code == 0
+    assert "cluster.payments is ignored if payments has a section by id (cluster-a2b3c4d5e6f)" in ran.err

@@ -10,7 +10,7 @@ from support.world import lab_context
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.hints import ClusterSection
-from hsmctl.cluster.cluster_section import own_section
+from hsmctl.cluster.cluster_section import own_section, unmatched_sections
 
 ORDERS = Cluster(cluster_id="cluster-a", state=ClusterState.ACTIVE, region="eu-central-1", tags={"Name": "orders"})
 COPY = replace(ORDERS, cluster_id="cluster-b")
@@ -41,3 +41,10 @@ def test_the_section_applies_to_this_cluster_alone(sections, others, expected):
 
 def test_a_tag_does_not_lead_to_the_section_of_the_cluster_with_that_id():
     assert section_of(replace(ORDERS, tags={"Name": "cluster-b"}), [], "cluster-b") == BY_ID
+
+
+def test_a_section_by_name_that_no_cluster_uses_is_mentioned():
+    context = replace(lab_context(), cluster=dict.fromkeys(["orders", "cluster-a"], ClusterEntry()))
+    (warning,) = unmatched_sections(context, [ORDERS])
+    assert "cluster.orders was not used, because cluster.cluster-a applies" in warning
+    assert unmatched_sections(context, [ORDERS, COPY]) == ()

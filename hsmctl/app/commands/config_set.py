@@ -13,8 +13,10 @@ import click
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Ui
+from hsmctl.base.settings.clusters import ID_PREFIX
 from hsmctl.base.settings.keys import UI, parse_key
 from hsmctl.base.settings.loader import LAB, chosen, config_path, folders, load_lab_context
+from hsmctl.base.text_format import some
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -60,7 +62,9 @@ def set_values(session: Session, words: tuple[str, ...], like: str, *, add: bool
     typed = _pairs(words)
     with _editing(session, typed, may_create=True, create=create) as (file, context):
         settings = {_own_key(key, context): value for key, value in typed.items()}
+        old_sections = file.cluster_sections(context)
         file.set(context, settings, add=add, like=like)
+        file.warnings += _possibly_ignored(old_sections, file.cluster_sections(context))
         _check_user_names(settings)
         _check_ui(settings)
     changed = ConfigChanged(
@@ -111,6 +115,19 @@ def _editing(
         yield file, context
         new_places = file.password_places(context).values()
         file.warnings += [f"{key} was {place}" for key, place in old_places.items() if place not in new_places]
+
+
+def _possibly_ignored(old_sections: Sequence[str], sections: Sequence[str]) -> list[str]:
+    """A warning for each new section by name that a section by id may hide; only AWS knows the name of an id."""
+    ids = [section for section in sections if section.startswith(ID_PREFIX)]
+    if not ids:
+        return []
+    return [
+        f"the new section cluster.{name} is ignored if {name} has a section by id ({some(ids)}); "
+        f"in that case, write its id instead of {name} in the key"
+        for name in sections
+        if name not in old_sections and name not in ids
+    ]
 
 
 def _pairs(words: Sequence[str]) -> dict[str, str]:
