@@ -26,7 +26,7 @@ from hsmctl.cluster.rules.client_addresses import address_mismatch, address_prob
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import key_uses
-from hsmctl.host.rules.quorum import check_enough_left, largest
+from hsmctl.host.rules.quorum import QuorumTopic, check_enough_left, disputed, largest
 from hsmctl.host.rules.user import KMS_USER, check_may_touch
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
@@ -207,9 +207,21 @@ def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> P
 
 
 def _approved(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
-    """Check that a bundle file is given if approvals are needed."""
+    """Check that the HSMs agree on the approvals needed, and that a bundle file is given for them."""
     inputs = _Checked.of(precondition.inputs)
-    needed = console.quorum()[0].get(inputs.service) or 0
+    quorum_values = console.quorum()[0]
+    # Setting a quorum value is the repair, so it is never refused for this.
+    if inputs.service in disputed(quorum_values) and inputs.service != QuorumTopic.QUORUM:
+        return replace(
+            precondition,
+            what="the HSMs require the same number of approvals",
+            problem=f"the {inputs.service} quorum differs between HSMs",
+            holds=False,
+            why="only some of them would accept the change",
+            fix="first set the intended number, or 1 for no quorum: "
+            + Command("quorum set", inputs.service, Blank("NUMBER"), cluster=SAME_CLUSTER),
+        )
+    needed = quorum_values.get(inputs.service) or 0
     what = "no approval is needed"
     why = ""
     if needed:

@@ -164,6 +164,13 @@ def test_policies_that_differ_are_reported_and_repaired(lab: RealLab, tmp_path: 
         lab.live.program.clear(injected.fault_id)
 
 
+def test_no_user_is_made_while_the_hsms_disagree_on_the_quorum(lab: RealLab) -> None:
+    injected = lab.live.program.inject(LabFault(name="quorum-value", hsm=lab.live.hsms()[0].hsm_id), None)
+    plan = lab.hsmctl.use(UserAccounts).plan_create(lab.live.cluster(), lab.way, "bob", Role.CRYPTO_USER)
+    lab.live.program.clear(injected.fault_id)
+    assert [each.problem for each in plan.unmet] == ["the user quorum differs between HSMs"]
+
+
 def test_an_outdated_client_configuration_is_found_before_any_change(lab: RealLab) -> None:
     cluster, client = lab.live.cluster(), lab.hsmctl.use(ClientSetups)
     injected = lab.live.program.inject(LabFault(name="client-stale", hsm=lab.live.hsms()[0].hsm_id), None)

@@ -44,6 +44,12 @@ def test_a_healthy_cluster_is_no_difference_seen_and_never_in_sync() -> None:
     assert (report.verdict, report.findings, report.full_scope) == (SyncVerdict.NO_DIFFERENCE_SEEN, (), True)
 
 
+def test_a_quorum_that_differs_and_has_too_few_approvers_is_switched_off() -> None:
+    [finding] = judge(replace(HEALTHY, values={"user": None, "quorum": 0})).findings
+    [finding] = with_next_steps([finding], Situation(cluster=three_hsms(), now=NOW))
+    assert "quorum set user 1" in finding.fix.command
+
+
 @pytest.mark.parametrize(("label", "name"), [("db-kek", "db-kek"), ("", "0x01")])
 def test_the_reason_of_a_hold_names_the_key_by_its_label(label: str, name: str) -> None:
     [finding] = judge(replace(HEALTHY, keys=(replace(KEY, label=label, coverage="inconsistent"),))).findings

@@ -12,7 +12,7 @@ from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.cluster.rules.client_addresses import address_problems
 from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import MtlsEnforcement
-from hsmctl.host.rules.quorum import QuorumValues, approvers, disputed, largest
+from hsmctl.host.rules.quorum import QuorumTopic, QuorumValues, approvers, disputed, largest
 from hsmctl.host.rules.serving import configure_command
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -196,7 +196,12 @@ def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumV
         repair = Command("quorum set", service, Blank("NUMBER"), cluster=SAME_CLUSTER)
         clues = tuple(missed_clue(change) for change in missed(evidence.logs) if not change.user)
         step = NextStep(StepAction.REPAIR, "Set the intended number on every HSM", "", repair)
-        if len(approvers(users)) < _FEWEST_APPROVERS:
+        too_few = len(approvers(users)) < _FEWEST_APPROVERS
+        if too_few and values.get(QuorumTopic.QUORUM) == 0:
+            repair = Command("quorum set", service, "1", cluster=SAME_CLUSTER)
+            why = f"A quorum needs {_FEWEST_APPROVERS} registered approvers. To have one, add them afterwards."
+            step = NextStep(StepAction.REPAIR, "Switch this quorum off on every HSM", why, repair)
+        elif too_few:
             task = f"{_FEWEST_APPROVERS} of them must register as approvers and set the number; see hsmctl help users"
             step = NextStep(StepAction.EVIDENCE, "Ask the cluster's administrators", task)
         yield CoverageFinding(
