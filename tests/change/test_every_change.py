@@ -238,7 +238,7 @@ def test_a_file_with_every_kind_of_operation_is_verified_and_joins_a_team(record
     assert verdict["data"]["records"] > len(records)
     ran = hsmctl(world, "operation", "list", "--all", folder=tmp_path)
     assert ran.code == ExitCode.OK, ran.err
-    assert "drill" in ran.out
+    assert "restore test" in ran.out
 
 
 @pytest.mark.slow

@@ -51,7 +51,7 @@ def test_metrics_and_nagios_show_it(world: World, tmp_path: Path) -> None:
     assert float(finding.split()[-1]) == float(cluster.split()[-1]) == StatusSeverity.CRITICAL.level
     nagios = hsmctl(world, "status", "-o", "nagios")
     assert nagios.code == 2
-    assert all(word in nagios.out.splitlines()[0] for word in ("CRITICAL", "drill"))
+    assert all(word in nagios.out.splitlines()[0] for word in ("CRITICAL", "restore test"))
 
 
 @pytest.mark.parametrize("rule", ["BK-03", "BK-06"])
