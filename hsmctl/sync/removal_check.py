@@ -161,7 +161,7 @@ class _Search:
             unlisted_owners=report.evidence.unlisted_owners,
             owners_to_list=self._owners_to_list(at_risk, copies, report.evidence),
             obstacle=self._obstacle,
-            rests_on_counts=bool(not self._lists_keys or self._failure or report.evidence.unlisted_owners),
+            rests_on_counts=report.evidence.keys is None or bool(report.evidence.unlisted_owners),
             smallest_gap=report.smallest_gap,
         )
 

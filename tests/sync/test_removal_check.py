@@ -527,6 +527,13 @@ def test_a_deletion_waits_for_counts_that_show_the_loss_of_an_unlisted_key(world
         run(connection, plan)
 
 
+def test_removing_a_failed_hsm_waits_for_no_counts_if_every_users_keys_were_listed(world, stored):
+    world.consoles.cluster.connected.discard(SICK)
+    ran = planned(world, stored, f"hsm remove {SICK} {UNEQUAL}")
+    assert ran.code == 0
+    assert "still to be checked" not in ran.out
+
+
 def test_counts_that_stay_older_than_the_deletion_need_allow_unequal(world, stored, tmp_path):
     has_an_unlisted_key(world)
     connection = world.hsmctl(stored, folder=tmp_path)
