@@ -25,6 +25,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.observed import subjects_seen
+from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")
 KEY = ReportedKey(reference="0x01", label="db-kek", coverage="full", owners={"ops_cu": "full"})
@@ -62,6 +63,14 @@ def judged(**changes):
 def test_the_scope_is_full_only_if_every_key_was_seen_on_every_hsm(gap):
     assert judged().full_scope
     assert not judged(**gap).full_scope
+
+
+def test_an_outdated_count_does_not_show_that_an_unlisted_user_has_no_keys():
+    unlisted = (UnlistedUser(user="audit_cu", reason=UnlistedReason.NO_PASSWORD, why="its password is not stored"),)
+    outdated = {KEY_METRIC: {"hsm-1": 0, "hsm-2": 0}}
+    assert judged(unlisted=unlisted).full_scope
+    assert judged(counts=outdated).full_scope
+    assert not judged(unlisted=unlisted, counts=outdated).full_scope
 
 
 @pytest.mark.parametrize(

@@ -240,7 +240,8 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
         parts.append(f"{evidence.host} is connected to {evidence.connected}")
     if evidence.users is not None:
         parts.append(counted(len(evidence.users), "user"))
-    if evidence.keys is None:
+    key_scope = evidence.key_scope
+    if evidence.keys is None or key_scope is None:
         return f"{'; '.join(parts)}; keys not read", False
     listed = len(evidence.keys)
     parts.append(f"{counted(listed, 'key')} checked as {user_names(evidence.as_users)}")
@@ -248,7 +249,7 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
     if on_hsms is not None and on_hsms > listed:
         parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - listed:,} were only counted")
     complete = evidence.total in (None, listed) and on_hsms is not None and on_hsms <= listed
-    return "; ".join(parts), complete and evidence.reaches_all
+    return "; ".join(parts), complete and key_scope.complete and evidence.reaches_all
 
 
 def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> SyncVerdict:
