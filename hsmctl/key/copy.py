@@ -107,9 +107,7 @@ class KeyCopy(Service):
         (target_content, target_inputs) = self._read_end(target, "to")
         chosen = tuple(choose(source_content.keys))
         if not chosen:
-            raise Conflict(
-                "no key to copy", f"no key on {source.replica.name} matches", Command("key list", cluster=SAME_CLUSTER)
-            )
+            raise Conflict("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
         objects = (*chosen, *public_keys_of(chosen, source_content.keys))
         name = plan_names(source_content.keys)
         labels = [(key.identity.object_class, key.identity.label) for key in objects]
@@ -131,9 +129,9 @@ class KeyCopy(Service):
                 *check_mechanisms(objects, source, source_content.facts, "wrap"),
                 *check_mechanisms(objects, target, target_content.facts, "unwrap"),
                 *check_token_takes(objects, target, target_content.facts),
-                *check_copyable(objects, source_content.keys),
+                *check_copyable(objects, source_content.keys, source),
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).for_replica(target.replica)),
-                *check_keys(objects, target_content.keys),
+                *check_keys(objects, target_content.keys, source),
                 *self.use(KeyProblems).kept_labels(target.cluster_id or cluster_of(target.replica), labels),
             ),
             warnings=tuple(

@@ -87,7 +87,7 @@ def test_only_keys_that_are_in_software_already_go_to_a_software_token(source, h
     ids=["a key", "a certificate", "a shared name", "an unknown type"],
 )
 def test_only_an_object_of_a_known_type_with_a_name_of_its_own_is_copied(chosen, twins, copyable):
-    assert (not list(check_copyable([chosen], [chosen] * twins))) is copyable
+    assert (not list(check_copyable([chosen], [chosen] * twins, end("a")))) is copyable
 
 
 def test_a_private_key_takes_only_its_own_public_key_along_and_only_once():

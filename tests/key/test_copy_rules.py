@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -10,6 +11,7 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.key.rules.copy_rules import (
     CopyEnd,
     TokenContent,
+    check_copyable,
     check_direction,
     check_keys,
     check_mechanisms,
@@ -72,11 +74,11 @@ def test_a_forbidden_direction_has_a_reason(
 
 def test_a_key_that_only_a_trusted_key_may_wrap_is_not_copied() -> None:
     bound = Key(identity=KEY.identity, key_type="AES", attributes=KEY.attributes | {"wrap_with_trusted"})
-    (unmet,) = check_keys((bound,), ())
+    (unmet,) = check_keys((bound,), (), FROM)
     assert not unmet.met
     assert "trusted" in unmet.why
-    assert [each.holds for each in check_keys((KEY,), (KEY,))] == [False]
-    assert check_keys((KEY,), ()) == ()
+    assert [each.holds for each in check_keys((KEY,), (KEY,), FROM)] == [False]
+    assert check_keys((KEY,), (), FROM) == ()
 
 
 def test_a_copy_is_never_trusted_and_has_only_the_originals_uses() -> None:
@@ -102,3 +104,12 @@ def test_a_token_without_wrapping_mechanisms_takes_no_secret_but_a_public_key() 
     public = Key(identity=Identity(ObjectClass.PUBLIC, b"\x01", b"public"), key_type="EC")
     assert list(check_mechanisms([public], FROM, facts("1"), "unwrap")) == []
     assert [check.holds for check in check_token_takes([KEY, public], FROM, facts("1"))] == [False]
+
+
+def test_advice_about_an_original_names_the_source_and_its_user():
+    source = replace(FROM, replica=replace(FROM.replica, user="billing"), cluster_id="cluster-a2b3c4d5e6f")
+    bound = replace(KEY, attributes=KEY.attributes | {"wrap_with_trusted"})
+    (namesake,) = check_copyable((KEY,), (KEY, bound), source)
+    (untrusted,) = check_keys((bound,), (), source)
+    for unmet in (namesake, untrusted):
+        assert unmet.fix.endswith(f"--on {source.replica.name} --crypto-user billing")

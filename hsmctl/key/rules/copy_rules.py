@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import set_token
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
@@ -25,9 +25,6 @@ from hsmctl.token.rules.transport_name import is_software
 _TYPES = {name: number for number, name in KEY_TYPES.items()}
 _CREATE_NEW = "create a new key on the target: " + Command(
     "key generate", Blank("TYPE"), cluster=None, options={"--label": Blank("NAME"), "--on": Blank("TARGET")}
-)
-_BY_HAND = "wrap it with a key that an admin has marked as trusted: " + Command(
-    "key wrap", Blank("KEY"), cluster=SAME_CLUSTER, options={"--by": Blank("TRUSTED_KEY"), "--out": Blank("FILE")}
 )
 _MECHANISM_WORDS = {
     "EC": ("ECDSA", "ECDH", "EC_KEY_PAIR_GEN"),
@@ -50,6 +47,13 @@ class CopyEnd:
     cluster_id: str | None = None
     """The cluster set in the context."""
     lab: bool = False
+
+    def command(self, verb: str, *arguments: str, options: Mapping[str, OptionValue] | None = None) -> Command:
+        """A command to run at this end, as its user. The cluster of a copy's plan is always the target."""
+        place: dict[str, OptionValue] = {"--on": self.replica.name}
+        if self.cluster_id and self.replica.user:
+            place["--crypto-user"] = self.replica.user
+        return Command(verb, *arguments, cluster=None, options={**(options or {}), **place})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,7 +151,7 @@ def _identified_by(target: CopyEnd, facts: TokenFacts) -> str:
     return f"serial {facts.serial}, not {target.serial}"
 
 
-def check_keys(keys: Sequence[Key], target_keys: Sequence[Key]) -> tuple[Precondition, ...]:
+def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd) -> tuple[Precondition, ...]:
     """Whether each key's attributes allow the copy, and whether its identity is free on the target."""
     names_in_use = {key.identity for key in target_keys}
     failures = []
@@ -162,7 +166,9 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key]) -> tuple[Precond
             fix = _CREATE_NEW
         elif "wrap_with_trusted" in key.attributes:
             why = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted"
-            fix = _BY_HAND
+            fix = "wrap it with a key that an admin has marked as trusted: " + source.command(
+                "key wrap", Blank("KEY"), options={"--by": Blank("TRUSTED_KEY"), "--out": Blank("FILE")}
+            )
         else:
             continue
         failures.append(_not_copyable(key, why, fix))
@@ -217,7 +223,7 @@ def public_keys_of(chosen: Sequence[Key], keys: Sequence[Key]) -> tuple[Key, ...
     return tuple(key for key in dict.fromkeys(public_keys) if key.identity not in identities)
 
 
-def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Precondition]:
+def check_copyable(chosen: Sequence[Key], keys: Sequence[Key], source: CopyEnd) -> Iterator[Precondition]:
     """Whether hsmctl copies objects of their kinds, and whether their names are unique, as those of the copies are."""
     identity_counts = Counter(key.identity for key in keys)
     uri = exact_uris(keys)
@@ -227,7 +233,7 @@ def check_copyable(chosen: Sequence[Key], keys: Sequence[Key]) -> Iterator[Preco
             yield _not_copyable(key, why, "use the vendor's own tool")
         elif identity_counts[key.identity] > 1:
             why = "another object has the same class, id and label"
-            fix = Command("key rename", uri(key), Blank("NEW"), cluster=SAME_CLUSTER)
+            fix = source.command("key rename", uri(key), Blank("NEW"))
             yield _not_copyable(key, why, fix)
 
 
