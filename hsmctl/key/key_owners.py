@@ -13,10 +13,12 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.fanout import FanOut, within
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.key.all_keys import as_listed
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import KeyListing
 from hsmctl.sync.rules.key_scope import UnlistedReason
+from hsmctl.token.login import Login
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
@@ -34,6 +36,8 @@ class PossibleOwners(NamedTuple):
     owners: tuple[str, ...]
     not_searched: tuple[str, ...]
     """Without KMS's user, as whom nobody else logs in."""
+    is_inconsistent: bool
+    """Whether the user itself has such a key, but not on every HSM."""
 
 
 class KeyOwners(Service):
@@ -53,28 +57,30 @@ class KeyOwners(Service):
         return users
 
     def search(self, replica: Replica, name: KeyName, seconds: float) -> PossibleOwners:
-        """Look for a key that the replica's user does not see, as the other users whose passwords are stored.
+        """Look for a key that the replica's user does not see, as that user and the others whose passwords are stored.
 
         Raises:
             HsmctlError: no client host could list the cluster's users.
         """
-        user = self.connection.login(replica).user.lower()
+        login = self.connection.login(replica)
+        user = login.user.lower()
         deadline = self.clock.monotonic() + min(seconds, _SEARCH_SECONDS)
-        list_keys = partial(self._listed_by_others, replica.cluster_id, user, name, deadline)
+        list_keys = partial(self._listed, replica.cluster_id, login, name, deadline)
         listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
-        owners = {key.owner for key in listing.keys if _has_name(key, name) and not key.is_visible_to(user)} - {""}
+        named = [key for key in listing.keys if _has_name(key, name)]
+        is_inconsistent = any(key.is_visible_to(user) and key.coverage == INCONSISTENT for key in named)
+        owners = {key.owner for key in named if not key.is_visible_to(user)} - {""}
         unlisted = (other.user for other in listing.unlisted if other.reason is not UnlistedReason.KMS)
-        return PossibleOwners(tuple(sorted(owners)), tuple(sorted(unlisted)))
+        return PossibleOwners(tuple(sorted(owners)), tuple(sorted(set(unlisted) - {user})), is_inconsistent)
 
     def _users(self, cluster_id: str) -> tuple[str, ...]:
         with self.connection.console.open(cluster_id) as console:
             return tuple(user.name for user in console.users() if user.may_own_keys)
 
-    def _listed_by_others(self, cluster_id: str, user: str, name: KeyName, deadline: float) -> KeyListing:
+    def _listed(self, cluster_id: str, login: Login, name: KeyName, deadline: float) -> KeyListing:
         listings = self.use(KeyListings)
         with self.connection.console.open(cluster_id) as console:
-            others = [other for other in console.users() if other.name != user]
-            logins = listings.logins(cluster_id, others)
+            logins = listings.logins(cluster_id, console.users(), first=login)
             return listings.through(console, logins, deadline=deadline, having=_attributes_in(name))
 
 

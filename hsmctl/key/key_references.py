@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.connection import Service
+from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.sharing import reported_identity
@@ -48,6 +49,10 @@ class KeyReferences(Service):
             hint = Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
             raise NoSuchKey(f"no key {name.text}", why, hint, name=name)
         namesakes = [key for key in keys if key.identity == identity]
+        if not namesakes and reported[0].coverage == INCONSISTENT:
+            why = f"it is {identity}, which is not on every HSM"
+            check = Command("sync check", cluster=replica.cluster_id, options={"--via": "login"})
+            raise Conflict(f"cannot find {name.text} over PKCS#11", why, check)
         matches = [key for key in namesakes if len(namesakes) == 1 or has_fingerprint(reported[0], key.material)]
         if len(matches) != 1:
             count = len(matches)

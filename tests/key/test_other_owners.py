@@ -136,6 +136,16 @@ def test_the_public_half_does_not_hide_the_owner_of_a_pair(world, tmp_path):
     assert "--crypto-user billing" in deletion.out
 
 
+@pytest.mark.parametrize("line", ["key show ledger", "key delete ledger", "key show 0x9"])
+def test_an_own_key_that_an_hsm_lacks_is_not_taken_for_that_of_another_user(world, tmp_path, line):
+    hold_keys(world, OWN, LEDGER, CARDS, key_of("crypto_user", 9, "ledger", coverage="inconsistent"))
+    ran = run(world, tmp_path, line, "billing")
+    assert ran.code == ExitCode.CONFLICT
+    assert "not on every HSM" in ran.err
+    assert "hsmctl sync check" in ran.err
+    assert "--crypto-user" not in ran.err
+
+
 def test_of_several_owners_none_is_suggested(world, tmp_path):
     hold_keys(world, LEDGER, key_of("payments", 5, "ledger"))
     ran = run(world, tmp_path, "key delete ledger", *BOTH)

@@ -96,7 +96,11 @@ class TokenChoice:
             return None
         from hsmctl.key.key_owners import KeyOwners  # slow to import, and rarely needed
 
-        owners, not_searched = connection.use(KeyOwners).search(replicas[0], error.name, self.seconds)
+        owners, not_searched, is_inconsistent = connection.use(KeyOwners).search(replicas[0], error.name, self.seconds)
+        if is_inconsistent:
+            why = f"{error.why}; but cloudhsm-cli lists a key of this name that is not on every HSM"
+            check = Command("sync check", cluster=replicas[0].cluster_id, options={"--via": "login"})
+            return Conflict(error.what, why, check)
         if owners:
             user = connection.login(replicas[0]).user
             why = f"it belongs to {printable(owners[0])}, and is not shared with {user}"
