@@ -23,6 +23,7 @@ from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unrea
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState, operations
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.precondition import WAITS_FOR
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Journal
@@ -169,6 +170,9 @@ class OperationRun:
         if step_results is not None:
             yield StepStarted(record.number, record.step)
         else:
+            for precondition in record.step.preconditions:
+                if WAITS_FOR in precondition.inputs:
+                    yield StepProgress(record.number, f"waiting for {precondition.inputs[WAITS_FOR]}", timedelta())
             for _ in range(_MOST_CHECKS):
                 checked_at = self.clock.now()
                 before = self._prepare(record, runner, results)

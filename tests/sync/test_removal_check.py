@@ -534,6 +534,14 @@ def test_removing_a_failed_hsm_waits_for_no_counts_if_every_users_keys_were_list
     assert "still to be checked" not in ran.out
 
 
+def test_a_deletion_says_that_it_waits_for_counts(world, stored, tmp_path):
+    has_an_unlisted_key(world)
+    world.estate.now = world.clock.now
+    ran = hsmctl(world, "hsm", "remove", SICK, "--confirm", CLUSTER[-6:], context=stored, folder=tmp_path)
+    assert ran.code == 0
+    assert "waiting for CloudWatch to count the keys again" in ran.err
+
+
 def test_counts_that_stay_older_than_the_deletion_need_allow_unequal(world, stored, tmp_path):
     has_an_unlisted_key(world)
     connection = world.hsmctl(stored, folder=tmp_path)

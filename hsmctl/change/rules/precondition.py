@@ -8,6 +8,9 @@ from dataclasses import dataclass, field, replace
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Grade
 
+WAITS_FOR = "waits_for"
+"""The input of a check whose reader can take minutes; its value says what it waits for."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Precondition:

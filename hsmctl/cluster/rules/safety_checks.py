@@ -23,6 +23,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.change.rules.precondition import WAITS_FOR
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cluster.rules.count_gaps import CountsByMinute, by_minute, latest, latest_together, recent
 from hsmctl.cluster.rules.lasting_gaps import present_gap, present_gaps
@@ -448,7 +449,8 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
 
 def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondition:
     """The planned result of `most_keys_remain`, where only counts can show a last copy: they may predate a loss."""
-    check = replace(check, inputs={**check.inputs, AWAITS_COUNTS: unchecked_reason})
+    new_counts = "CloudWatch to count the keys again, which takes a few minutes"
+    check = replace(check, inputs={**check.inputs, AWAITS_COUNTS: unchecked_reason, WAITS_FOR: new_counts})
     if not check.holds:
         return check
     why = "still to be checked: the deletion waits a few minutes for counts that are newer than its start"
