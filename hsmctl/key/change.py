@@ -16,6 +16,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, after_change
 from hsmctl.base.evidence import Failed, Grade, Ok, Outcome
 from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import counted, printable, some
 from hsmctl.change.operations import Reader, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -134,7 +135,8 @@ class KeyChange(Service):
         name = plan_names(keys)
         only_here = self._on_no_other(scope, replica, chosen, seconds)
         steps = tuple(delete_step(key, token, name(key), replica.name if key in only_here else "") for key in chosen)
-        preconditions = list(self.owner_checks(replica, chosen, seconds))
+        reports = self._reports(replica, chosen, seconds)
+        preconditions = list(owner_checks(reports, self.connection.login(replica).user.lower()))
         if scope.cluster_id:
             preconditions.append(self._not_on_hold(scope.cluster_id))
         records = list(self.journal.records())
@@ -153,6 +155,7 @@ class KeyChange(Service):
                 lambda key: Command("key delete", uri(key), cluster=SAME_CLUSTER),
             ),
             _kept_certificates(chosen, keys, uri),
+            _lost_by_other_users(reports),
         )
         return self.make_plan(f"delete {_count_or_name(chosen)}", scope, replica, steps, tuple(preconditions), warnings)
 
@@ -577,6 +580,15 @@ def certificates_named_like(key: Key, keys: Sequence[Key]) -> list[Key]:
         return []
     identity = key.identity._replace(object_class=ObjectClass.CERTIFICATE)
     return [other for other in keys if other.identity == identity]
+
+
+def _lost_by_other_users(reports: Sequence[ReportedKey | None]) -> str:
+    """A warning about the users with whom keys that a plan deletes are shared."""
+    shared_keys = [report for report in reports if report and report.shared]
+    if not shared_keys:
+        return ""
+    users = sorted({user for report in shared_keys for user in report.shared})
+    return f"applications that log in as {printable(some(users))} lose {counted(len(shared_keys), 'shared key')}"
 
 
 def _kept_certificates(chosen: Sequence[Key], keys: Sequence[Key], uri: Callable[[Key], str]) -> str:

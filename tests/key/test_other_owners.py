@@ -250,6 +250,14 @@ def test_deleting_a_private_key_names_the_certificate_that_stays(world, tmp_path
     assert "type=cert" in ran.out + ran.err
 
 
+def test_deleting_a_shared_key_names_the_users_who_lose_it(world, tmp_path):
+    shared = key_of("crypto_user", 5, "orders", shared={"billing": "full"})
+    hold_keys(world, shared)
+    world.tokens.held[CLUSTER] = [as_key(shared)]
+    ran = run(world, tmp_path, "key delete orders --dry-run")
+    assert "applications that log in as billing lose 1 shared key" in ran.out + ran.err
+
+
 def test_a_client_host_is_no_token(world, tmp_path):
     ran = run(world, tmp_path, "key list --on app1")
     assert ran.code == ExitCode.CONFLICT
