@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import stat
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 
@@ -45,6 +46,15 @@ def test_checks_are_listed_and_summed_up() -> None:
     assert f"{HSMS[1]}  ▁█▁" in told
     assert hsmctl(world, "sync", "report", "cluster-other").code == ExitCode.CONFLICT
     assert hsmctl(world, "sync", "history", "--since", "soon").code == ExitCode.USAGE
+
+
+@pytest.mark.parametrize("verb", ["history", "report"])
+def test_a_cluster_is_also_found_by_its_name(verb: str) -> None:
+    world = World()
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], tags={"Name": "orders"})
+    hsmctl(world, "sync", "check")
+    assert hsmctl(world, "sync", verb, "orders").out == hsmctl(world, "sync", verb, CLUSTER).out
+    assert hsmctl(world, "sync", verb, "billing").code == ExitCode.CONFLICT
 
 
 def test_a_history_that_cannot_be_written_changes_no_verdict() -> None:

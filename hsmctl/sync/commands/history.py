@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from statistics import median
@@ -10,7 +11,7 @@ from statistics import median
 import click
 
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, instant
 from hsmctl.cli.parameters import Completed
@@ -113,12 +114,17 @@ def _checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck,
     history = session.stored.history
     begin = session.without_context.clock.now() - _age(since)
     checks = history.checks(scope, begin)
-    if scope and not checks:
-        other_checks = history.checks(None, begin)
-        if other_checks:
-            scopes = ", ".join(dict.fromkeys(check.scope for check in other_checks))
-            why = f"there are checks of {scopes}"
-            raise Conflict(f"no check of {scope} since {instant(begin)}", why, Command("sync history", cluster=None))
+    if checks or not scope:
+        return checks
+    other_checks = history.checks(None, begin)
+    if not other_checks:
+        return ()
+    with suppress(HsmctlError):  # checks are stored by id, and only AWS knows the id of a name
+        checks = history.checks(session.cluster_id(scope), begin)
+    if not checks:
+        scopes = ", ".join(dict.fromkeys(check.scope for check in other_checks))
+        why = f"there are checks of {scopes}"
+        raise Conflict(f"no check of {scope} since {instant(begin)}", why, Command("sync history", cluster=None))
     return checks
 
 
