@@ -130,6 +130,15 @@ def test_sshd_is_asked_for_a_terminal_only_if_the_host_cannot_make_one(server):
     assert log.exists()
 
 
+def test_a_python3_that_does_not_run_is_not_used(server):
+    shim = server.folder / "python3"
+    shim.write_text("#!/bin/sh\nexit 127\n")
+    shim.chmod(0o700)
+    force(server, f'PATH={server.folder}:$PATH sh -c "$SSH_ORIGINAL_COMMAND"')
+    with connected(server) as host:
+        assert converse(host.open_terminal(ASKS, soon())) == [b"asks!", b"7"]
+
+
 def test_a_host_without_any_terminal_says_so(server):
     force(server, "PATH=/nowhere exec /bin/sh", "restrict,")
     with connected(server) as host, pytest.raises(UsageError, match=r"no terminal on app1.*neither python3 nor script"):

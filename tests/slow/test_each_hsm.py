@@ -116,7 +116,7 @@ def test_sudo_serves_where_user_namespaces_are_forbidden() -> None:
         jailed = 'exec = ["/usr/sbin/chroot", "--userspec=alice:alice", "/run/jail", "env", "PATH=/usr/bin:/bin"]'
         add_client("plain", jailed)
         add_client("sudo", f"{jailed}\nsudo = true")
-        hsmctl("sync check --via each-hsm --client plain", says="sudo = true")
+        hsmctl("sync check --via each-hsm --client plain", says="clients.plain.sudo true")
         hsmctl("sync check --via each-hsm --client sudo", says="allow python3 in sudoers")
         Path("/etc/sudoers.d/alice").write_text("alice ALL=(root) NOPASSWD: /usr/bin/python3\n")
         shell(f"sed -i '1a [ $(id -un) = alice ] || exit 1' {HOME}/bin/cloudhsm-cli")

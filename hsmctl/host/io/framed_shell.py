@@ -44,7 +44,11 @@ except OSError:
     pass
 """
 """Runs a shell command in a terminal, which hangs up when standard input ends."""
-_LIST_PROGRAMS = "$(for p in python3 script; do command -v $p >/dev/null && echo $p; done; [ -t 0 ] && echo terminal)"
+_LIST_PROGRAMS = (
+    "$(python3 -I -S -c '' </dev/null >/dev/null 2>&1 && echo python3;"
+    " command -v script >/dev/null && echo script; [ -t 0 ] && echo terminal)"
+)
+"""Python is started, because a python3 on the PATH can be a shim of pyenv that has no Python behind it."""
 _WINDOWS = re.compile(r"is not recognized as|CommandNotFoundException|Microsoft Windows|Windows PowerShell")
 """What cmd.exe and PowerShell print instead of starting sh."""
 _KEPT_ERROR_BYTES = 64 * 1024

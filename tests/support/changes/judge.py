@@ -49,7 +49,7 @@ class Trials:
         if not fault:
             return ""
         callers = " < ".join(requests.callers.get(read, ())[:12])
-        return f"{read}: {fault}\n  in {callers}\n  exit {ran.code}: {(ran.out + ran.err)[-700:]}"
+        return f"{read}: {fault}\n  in {callers}\n  exit {ran.code}: {(ran.out + ran.err)[-1000:]}"
 
     def _judge(self, world: World, ran: Ran, read: Request, requests: Requests) -> str:
         state = state_of(world)
