@@ -33,7 +33,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.change.rules.operation import operations
 
 NOT_NEEDED = {
-    r"^(backup|operation) .*plane.clusters\(\) #1: it went on": "every verb starts it early; these do not wait for it",
+    r"^(backup|kms|operation) .*plane.clusters\(\) #1: it went on": "every verb starts it early; these need not wait",
     r"^cluster scale .*silently.*\.last_counts": "it only chooses the HSM; the check of the counts reads them again",
     r"^(client add|hsm|cluster scale|mtls enforce) [^[|]*\| AwsNetwork.read.*silently": (
         "no network can be read in the ordinary world, and the plan says so"
