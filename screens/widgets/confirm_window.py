@@ -59,7 +59,8 @@ def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> st
         step for number, step in enumerate(plan.steps, 1) if number not in done and step.effect is Effect.DESTROY
     ]
     if not deletions:
-        needs_end_of_id = plan.confirmed_by == plan.target[-CONFIRMED_BY:]
+        is_new_name = plan.confirmed_by == plan.target  # a short one equals its own end
+        needs_end_of_id = not is_new_name and plan.confirmed_by == plan.target[-CONFIRMED_BY:]
         return plan.target if needs_end_of_id else ""
     names = {plan_text.lost_name(step) for step in deletions}
     if len(names) == 1:

@@ -102,3 +102,4 @@ def test_an_hsm_is_confirmed_by_the_end_of_its_id_or_of_its_clusters_here_and_on
 def test_a_plan_that_deletes_nothing_can_need_the_end_of_the_id() -> None:
     assert deleted_name(LONG) == ""
     assert deleted_name(replace(LONG, confirmed_by=LONG.confirmation)) == CLUSTER
+    assert deleted_name(replace(LONG, cluster_id=None, subject="orders", confirmed_by="orders")) == ""
