@@ -34,7 +34,7 @@ from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Inventory, Replica
 
-_CLOSING_SECONDS = 1.0
+_CLOSING_SECONDS = 0.5
 """The time after its deadline in which a listing hands over what it has."""
 
 

@@ -73,14 +73,22 @@ def read_all_monitors(machine):
     assert not difference, f"metrics and status disagree: {difference}"
 
     in_ui = {
-        Shown(problem.identity.cluster, str(problem.topic), problem.about, str(problem.severity), problem.says)
+        Shown(problem.identity.cluster, str(problem.topic), problem.about, _severity_in_status(problem), problem.says)
         for problem in machine.ui_problems()
     }
     # JSON has a line for each metric that a new HSM lacks; people read their common sentence once.
     pending = {(line.cluster_id, line.says) for line in in_ui if line.severity == "pending"}
-    in_status = {line for line in lines if line in in_ui or (line.cluster_id, line.says) not in pending}
+    # The UI's list has causes only; their parts are in its details.
+    findings = [(cluster["cluster_id"], finding) for cluster in data["clusters"] for finding in cluster["findings"]]
+    parts = {(cluster_id, finding["says"]) for cluster_id, finding in findings if finding["part_of"] is not None}
+    in_status = {line for line in lines if line in in_ui or (line.cluster_id, line.says) not in pending | parts}
     assert in_ui == in_status, f"the UI and status disagree: UI {in_ui - in_status}, status {in_status - in_ui}"
     return lines
+
+
+def _severity_in_status(problem):
+    """The UI shows a repair that lacks only its last check as in progress; for a monitor it is unknown."""
+    return "unknown" if problem.brief == "last check is due" else str(problem.severity)
 
 
 def _raised_metrics(machine):
