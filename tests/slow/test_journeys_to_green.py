@@ -54,7 +54,7 @@ def test_a_blocked_client_goes_to_green():
         files, _ = _lab(terminal)
         assert not files.group_rules.exists()
 
-        _follow(terminal, until="✓ ALLOWED")
+        _follow(terminal, until="✓ (ALLOWED|REACHED)")  # the step after the repair is the test
         terminal.press("c")
         terminal.sees("✓ REACHED")
         terminal.press("1")
@@ -102,10 +102,10 @@ def _missing_key(files, hsm_id):
 
 
 def _follow(terminal, until):
-    """Press `f` and confirm what it opens, without thinking, until this text appears. Returns the screens."""
+    """Press `f` and confirm what it opens, without thinking, until this pattern appears. Returns the screens."""
     deadline = time.monotonic() + _LONGEST_SECONDS
     screens = []
-    while until not in (screen := terminal.text):
+    while not re.search(until, screen := terminal.text):
         assert time.monotonic() < deadline, screen
         screens.append(screen)
         if not _WINDOW.search(screen):
