@@ -81,6 +81,7 @@ OTHER_READERS = (
     "screens/views/backups.py",
     # No scene comes to them. They read no inputs of steps.
     "hsmctl/access/password_rotation.py: operations =",
+    "hsmctl/access/password_rotation.py: for operation in",
     "hsmctl/app/completion_names.py",
     "hsmctl/initialization/cluster_up.py",
     "hsmctl/integration/inspection.py",

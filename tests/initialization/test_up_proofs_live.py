@@ -51,5 +51,5 @@ def test_a_restore_takes_the_host_of_the_original_only_when_it_is_asked(lab: Reh
     lab.config.write_text(lab.config.read_text().replace('customer_ca = "new', 'customer_ca = "'))
     restore = f"cluster up copy --from-backup {data('backup list', '[0].backup_id')} --hsms 1 --confirm copy"
     hsmctl(restore, (5,), "app1 is configured for another cluster")
-    hsmctl(f"{restore} --switch-client test", says="no difference seen")
+    hsmctl(f"{restore} --switch-client test", says="the sync check found no differences")
     assert data("cluster show copy", "cluster_id") in lab.installation("app1").configuration("pkcs11").read_text()
