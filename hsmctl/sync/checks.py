@@ -248,9 +248,10 @@ class SyncChecks(Service):
         """Without a time limit, a command has time for typing a password and for a host that lists many keys."""
         deadline = self._deadline(target, request)
         if deadline is None:
-            self._extend_time_limit(request, EVIDENCE_SECONDS)
             with alarm(EVIDENCE_SECONDS, time_limit_error):
-                return self._cluster_result(target.cluster(), levels, request.client, request.requirements, None)
+                cluster = target.cluster()  # within the shortest limit, so that a silent AWS is reported soon
+                self._extend_time_limit(request, EVIDENCE_SECONDS)
+                return self._cluster_result(cluster, levels, request.client, request.requirements, None)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         return self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
 

@@ -12,7 +12,7 @@ from support.sync.applications import context_with_passwords, hold_keys, owned_k
 from support.token.memory_tokens import FakeToken
 from support.world import CLUSTER, HSMS, NOW, World, aes, lab_context, three_hsms
 
-from hsmctl.base.errors import PinRefused
+from hsmctl.base.errors import PinRefused, Unreachable
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.user import Role
 from hsmctl.integration.service_keys import find_replicas
@@ -324,3 +324,15 @@ def test_copies_are_not_counted_for_a_library_that_names_no_cluster(world):
     ran = world.run("sync check --min-copies 2", world.context(tokens=(token,)))
     assert ran.code == 2
     assert "config set tokens.cloudhsm.cluster" in ran.err
+
+
+def test_a_silent_aws_is_given_only_the_shortest_time_limit(world):
+    def no_answer():
+        raise Unreachable("AWS", "no answer")
+
+    connection = world.hsmctl(world.context())
+    connection.time_limit = 10.0
+    target = SimpleNamespace(cluster=no_answer, cluster_id=CLUSTER, age=lambda: 0.0)
+    with pytest.raises(Unreachable):
+        connection.use(SyncChecks).check(target, SyncRequest())
+    assert connection.time_limit == 10.0
