@@ -75,12 +75,18 @@ def start_lab(player: Player, options: str = "") -> None:
     assert ran["code"] == 0, ran["err"]
 
 
-def move_journal(state: Path, folder: Path) -> None:
-    """Make the absolute paths in a journal's plans name the files of the copy, and link its records again."""
+def move_journal(state: Path, folder: Path, lab: Path) -> None:
+    """Make a journal's plans name the files and the client host of the copy, and link its records again.
+
+    The host of the started lab has another port than the recorded one if some other connection was using that.
+    """
     journal = state / "journal.jsonl"
+    port = (lab / "client" / "port").read_text()
+    text = journal.read_text().replace(RECORDED_IN, str(folder))
+    text = re.sub(r"(?<=/etc on 127\.0\.0\.1:)\d+", port, text)
     lines = []
-    for line in journal.read_text().splitlines():
-        record = json.loads(line.replace(RECORDED_IN, str(folder)))
+    for line in text.splitlines():
+        record = json.loads(line)
         if lines:
             record["previous"] = sha256(lines[-1]).hexdigest()
         lines.append(json.dumps(record, separators=(",", ":")).encode() + b"\n")
@@ -225,7 +231,7 @@ def test_a_change_of_password_goes_on_with_its_pending_password(
     start_lab(stored)
     machine = f"HSMCTL_STATE_HOME=changing/{user} "
     assert not answer(stored, "journal verify", variables=machine)["problems"]
-    move_journal(stored.folder / "changing" / user, stored.folder)
+    move_journal(stored.folder / "changing" / user, stored.folder, stored.folder / "lab")
     pending = None
     if (user, stored.folder.name) != ("eve", "e28a78fe"):  # it was killed after it had copied the old password
         pending = password_in(stored, kind, name, pending=True)
@@ -251,7 +257,7 @@ def test_the_same_cluster_up_goes_on_with_its_operation_and_its_saved_passwords(
     with copy_of(folder / "up", tmp_path / "up", f"{RECORDED_IN}/up") as player:
         start_lab(player, "--empty")
         assert not answer(player, "journal verify")["problems"]
-        move_journal(player.folder / "state", tmp_path)
+        move_journal(player.folder / "state", tmp_path, player.folder / "lab")
         (interrupted,) = answer(player, "operation list")
         (created,) = answer(player, "cluster list")
         places = {"admin": ("secretsmanager", "hsm/admin"), "admin2": ("ssm", "/hsm/admin2")}
