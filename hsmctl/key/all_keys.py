@@ -19,6 +19,7 @@ from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.key.cluster_keys import matching, token_fingerprint
 from hsmctl.key.keys import Keys, Listing
 from hsmctl.key.rules.all_keys import AllKeys
@@ -158,7 +159,9 @@ def _joined(own_keys: Sequence[Key], user: str, reported: KeyListing) -> tuple[K
     other_keys = []
     for report in reported.keys:
         is_seen = reported.lister[report.reference] == user
-        if user not in reported.listed_by:  # cloudhsm-cli has failed for this user
+        is_on_some_hsms = report.coverage == INCONSISTENT and not report.differing  # the token's HSM may lack it
+        has_cli_failed = user not in reported.listed_by
+        if has_cli_failed or is_on_some_hsms:
             is_seen = report.is_visible_to(user) and as_key(report).identity in own_identities
         if is_seen:
             seen_reports.append(report)

@@ -12,9 +12,9 @@ from hsmctl.base.text_format import age
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.observation import SeenKey
+from hsmctl.state.rules.observation import SeenKey, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem, unclosed
-from hsmctl.token.rules.key import ObjectClass, text
+from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
 
 
@@ -26,6 +26,19 @@ class KeyProblems(Service):
         names = {text(label), reference} - {""}
         problems = (problem for key, problem in self._problems(cluster_id) if names & {key.label, key.reference})
         return tuple(dict.fromkeys(map(self._sentence, problems)))
+
+    def left_out(self, cluster_id: str, users: Iterable[str], listed: Iterable[Key]) -> tuple[str, ...]:
+        """The labels of the missing keys of these users that a listing lacks."""
+        subjects = set(map(keys_of, users))
+        missing = [
+            key
+            for key, problem in self._problems(cluster_id)
+            if _is_missing(problem) and problem.finding.subject in subjects
+        ]
+        if not missing:
+            return ()
+        names = {(key.identity.object_class.value, text(key.identity.label)) for key in listed}
+        return tuple(sorted({key.label for key in missing if (key.object_class, key.label) not in names}))
 
     def kept_labels(
         self, cluster_id: str | None, labels: Iterable[tuple[str, bytes]], restored: Collection[str] = ()

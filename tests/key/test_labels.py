@@ -15,7 +15,7 @@ from hsmctl.base.errors import DeviceError, ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.key_problems import KeyProblems
 from hsmctl.state.remember import remember_deletion, store
-from hsmctl.state.rules.observation import Observation, Scope, Sighting
+from hsmctl.state.rules.observation import Observation, Scope, Sighting, keys_of
 from hsmctl.token.rules.key import ObjectClass
 
 MISSING = missing("gone")
@@ -97,6 +97,42 @@ def test_a_new_key_and_a_deleted_one_keep_no_label(cluster):
     cluster.report()
     remember_deletion(cluster.history, CLUSTER, NOW, lambda _: True)
     assert not cluster.kept()
+
+
+def test_a_list_tells_of_a_missing_key_that_it_lacks(cluster):
+    cluster.report()
+    ran = cluster.key("list")
+    assert ran.code == ExitCode.OK
+    assert "the list lacks gone, which a sync check did not find on every HSM" in ran.err
+    assert cluster.key("find gone").code == ExitCode.PARTIAL
+
+
+@pytest.mark.parametrize(
+    "finding",
+    [missing("kek"), replace(MISSING, subject=keys_of("payments")), replace(MISSING, is_partial=False)],
+    ids=["listed", "of another user", "on every HSM"],
+)
+def test_a_list_is_silent_about_other_problems(cluster, finding):
+    cluster.report(finding)
+    assert "the list lacks" not in cluster.key("list").err
+
+
+def test_keys_are_listed_while_the_problems_cannot_be_read(cluster):
+    cluster.history.error = Unreachable("history.sqlite", "database is locked")
+    ran = cluster.key("list")
+    assert (ran.code, "kek" in ran.out) == (ExitCode.OK, True)
+    assert "the results of sync checks are unknown" in ran.err
+
+
+@pytest.mark.parametrize(("differing", "is_listed"), [((), True), (("id",), False)])
+def test_the_keys_of_all_users_include_one_that_the_answering_hsm_lacks(cluster, differing, is_listed):
+    (present,) = cluster.consoles.cluster.keys
+    uneven = replace(present, coverage="inconsistent")
+    attributes = {**present.attributes, "label": "gone"}
+    gone = replace(uneven, reference="0x7", label="gone", attributes=attributes, differing=differing)
+    cluster.consoles.cluster.keys = (uneven, gone)
+    listed = cluster.key("list --all-users -o json").document["data"]["keys"]
+    assert [key["label"] for key in listed] == ["gone"] * is_listed + ["kek"]
 
 
 @pytest.mark.parametrize("name", ["gone", "0x7"])

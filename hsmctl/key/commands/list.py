@@ -13,7 +13,7 @@ import click
 from hsmctl.base.command import SAME_CLUSTER, Command, joined
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, shell_word, shortened, user_names
+from hsmctl.base.text_format import counted, printable, shell_word, shortened, some, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session
@@ -252,8 +252,13 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
 
 
 def _problems(session: Session, replica: Replica, label: bytes, reference: str = "") -> tuple[str, ...]:
+    return _recalled(session, lambda problems: problems.sentences(cluster_of(replica), label, reference))
+
+
+def _recalled(session: Session, read: Callable[[KeyProblems], tuple[str, ...]]) -> tuple[str, ...]:
+    """Keys are shown even if the history cannot be read."""
     try:
-        return session.connection.use(KeyProblems).sentences(cluster_of(replica), label, reference)
+        return read(session.connection.use(KeyProblems))
     except (Unreachable, Conflict) as error:
         session.out.say(f"warning: the results of sync checks are unknown: {error}")
         return ()
@@ -383,6 +388,7 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
         warnings = matches.warnings
     if listed.gap:
         warnings += ("the list is incomplete: " + listed.gap,)
+    warnings += _missing_key_warnings(choice.session, listed)
     matching = matching[:limit]
     wants_sharing = sharing or choice.session.out.format is Format.WIDE
     sharing_by_uri = None
@@ -405,6 +411,17 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
         key_scope=listed.scope,
     )
     return _Answer(document, warnings, listed.has_failed)
+
+
+def _missing_key_warnings(session: Session, listed: _Listed) -> tuple[str, ...]:
+    """A library lists the keys of one HSM, which may lack some."""
+    cluster_id = cluster_of(listed.replica)
+    users = listed.scope.listed_by if listed.scope else (listed.inventory.user,)
+    labels = _recalled(session, lambda problems: problems.left_out(cluster_id, users, listed.inventory.keys))
+    if not labels:
+        return ()
+    check = Command("sync check", cluster=cluster_id)
+    return (f"the list lacks {printable(some(labels))}, which a sync check did not find on every HSM; see " + check,)
 
 
 def _keys_of_one_user(choice: TokenChoice) -> _Listed:
