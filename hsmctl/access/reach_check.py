@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
@@ -34,8 +35,7 @@ class ReachCheck(Service):
 
     def blocked_zones(self, cluster: Cluster) -> Mapping[str, int]:
         """By zone, how many clients could not reach a new HSM there."""
-        paths = self.use(ClientPaths).of_cluster(cluster, cluster.subnets)
-        return Counter(zone for path in paths for zone in path.blocked_zones)
+        return Counter(zone for path in self._paths_to_all_zones(cluster) for zone in path.blocked_zones)
 
     def add_reach_check(self, plan: Plan, waivers: Waivers) -> Plan:
         """The plan with the check as a precondition of each deletion, and with warnings about its new HSMs."""
@@ -43,7 +43,10 @@ class ReachCheck(Service):
         new_zones = _new_zones(plan.steps)
         if not new_zones and not any(_needs_check(cluster, _leaving(step, plan), ()) for step in plan.steps):
             return plan
-        paths = self.use(ClientPaths).of_cluster(cluster, new_zones)
+        if new_zones:
+            paths = self._paths_to_all_zones(cluster)
+        else:
+            paths = self.use(ClientPaths).of_cluster(cluster)
         all_leaving = [hsm_id for step in plan.steps for hsm_id in _leaving(step, plan)]
         steps = list(plan.steps)
         for index, step in enumerate(plan.steps):
@@ -58,6 +61,11 @@ class ReachCheck(Service):
     def added_to(self, playbook: Playbook) -> Playbook:
         """The playbook for clusters with the reader of this check, which every deletion gets that lacks it."""
         return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.REACH, self._read, _upgraded)
+
+    def _paths_to_all_zones(self, cluster: Cluster) -> list[ClientPath]:
+        """The choice of zones and the check of the plan share one reading of the network."""
+        read = partial(self.use(ClientPaths).of_cluster, cluster, cluster.subnets)
+        return self.account.once(("paths to all zones", cluster.cluster_id), read)
 
     def _read(self, planned: Precondition, results: StepResults) -> Precondition:
         cluster = self.account.cluster(results["cluster_id"])

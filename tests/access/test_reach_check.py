@@ -113,6 +113,16 @@ def test_a_zone_that_a_client_cannot_reach_is_not_chosen(world, line):
     assert "will not reach" not in ran.out
 
 
+def test_choosing_a_zone_costs_no_further_reading_of_the_network(world):
+    queries = []
+    read = world.network.read
+    world.network.read = lambda query: queries.append(query) or read(query)
+    planned(world, "hsm add --zone us-east-1a")
+    with_named_zone = len(queries)
+    planned(world, "hsm add")
+    assert len(queries) == 2 * with_named_zone > 0
+
+
 def test_a_zone_that_a_client_cannot_reach_gets_a_warning(world):
     ran = planned(world, "hsm add --zone us-east-1c")
     assert ran.code == ExitCode.OK
