@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 from support.command_run import hsmctl
-from support.state.remembered import found, memory_of
+from support.state.remembered import found, memory_of, said
 from support.world import CLUSTER, HSMS, NOW, World, three_hsms
 
 from hsmctl.aws.cluster import HsmState
@@ -56,14 +56,14 @@ def missing(lacking=(FAULTY,), holders=(GOOD,), minutes=60, name="kek", *, read=
     return look
 
 
-def judged(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True, held_at=HOLD.set_at, reach=None):
+def judged(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True, held_at=HOLD.set_at, **other_facts):
     facts = Facts(
         cluster=replace(three_hsms(), hsms=hsms),
         at=NOW,
         memory=memory_of(*looks),
         hold=Ok(hold),
-        reach=reach,
         actions=EarlierActions(purchases=bought, is_hold_for_keys=for_keys, held_at=held_at),
+        **other_facts,
     )
     return cluster_status(facts).problems
 
@@ -200,6 +200,24 @@ def test_an_hsm_with_the_last_copy_of_another_key_is_not_removed():
     sole = missing(lacking=(GOOD, NEW), holders=(FAULTY,), name="sole", read=True)
     assert due(shown, sole, hsms=(GOOD, FAULTY, NEW)) == {"sync evidence"}
     assert due(sole, CHECKED, hsms=(GOOD, FAILED, NEW)) == {"sync evidence"}
+
+
+def test_no_change_of_hsms_is_due_beside_an_interrupted_operation():
+    situation = {"hold": None, "open_operations": Ok(["01ABC"])}
+    three = (GOOD, FAILED, NEW)
+    assert due(hsms=(GOOD, FAILED), **situation) == {"operation resume"}
+    assert due(hsms=three, **situation) == {"sync check"}
+    assert due(CHECKED, hsms=three, **situation) == {"operation resume"}
+    failed = judged(CHECKED, hsms=three, **situation)[0]
+    assert failed.repair.progress == "step 3 of 3"
+    assert failed.repair.due.command == failed.fix.command == "hsmctl operation resume 01ABC"
+
+
+def test_an_interrupted_operation_is_listed_before_the_client_that_it_left_outdated():
+    outdated = said("addresses", "app1", "app1 lacks an address")
+    problems = judged(outdated, hold=None, open_operations=Ok(["01ABC"]))
+    verbs = [problem.fix.command.verb for problem in problems if problem.fix.command]
+    assert verbs.index("operation resume") < verbs.index("client configure")
 
 
 def test_a_failed_hsm_is_replaced_checked_and_removed():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from hsmctl.base.command import Command
 from hsmctl.base.fix import NO_FIX
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
@@ -38,6 +39,19 @@ def add_steps(problems: Sequence[Problem], situation: Situation) -> list[Problem
         _with_steps(problem, (hold_step(situation, key_steps),)) if problem.cause is Cause.HELD else problem
         for problem in advised
     ]
+
+
+def with_resumption(problem: Problem, operation_id: str) -> Problem:
+    """The problem of a cluster that has an interrupted operation, beside which a change of HSMs would be refused."""
+    repair = problem.repair
+    if repair is None or not repair.is_done_by("hsm add", "hsm remove"):
+        return problem
+    resume = Command("operation resume", operation_id, cluster=None)
+    step = NextStep(StepAction.REPAIR, "Finish the interrupted operation", "", resume, due=True)
+    position = next(index for index, own in enumerate(problem.steps) if own.due)
+    later_steps = (replace(own, due=False) for own in problem.steps[position:])
+    steps = (*problem.steps[:position], step, *later_steps)
+    return _with_steps(problem, steps, replace(repair, due=step, alternatives=()))
 
 
 def _needs_hold(problem: Problem) -> bool:

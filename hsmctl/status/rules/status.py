@@ -42,7 +42,7 @@ from hsmctl.status.rules.fact_findings import (
 )
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, of_error, ranked
-from hsmctl.status.rules.problem_steps import add_steps
+from hsmctl.status.rules.problem_steps import add_steps, with_resumption
 from hsmctl.status.rules.starting import allow_time_to_start
 from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_last_check, of_open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceKind
@@ -92,6 +92,8 @@ def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> Cl
     findings = add_steps(
         _with_comparison(list(allow_time_to_start(_findings(facts, oldest_backup), facts)), facts), facts.situation
     )
+    if interrupted_ids := value_or(facts.open_operations, ()):
+        findings = [with_resumption(finding, interrupted_ids[0]) for finding in findings]
     return ClusterStatus(
         cluster=facts.cluster,
         findings=with_parts(ranked(replace(finding, cluster=facts.cluster) for finding in findings), facts),
@@ -158,6 +160,8 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from _from(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
     yield from _from(facts.expiries, StatusTopic.CERTIFICATE, "certificates", partial(of_certificates, facts.at))
     yield from paths
+    # An interrupted operation can leave clients outdated, and they cannot be configured until it has ended.
+    yield from of_operations(value_or(facts.open_operations, ()))
     yield from clients
     explained_clients = troubled_clients | {problem.client for problem in stored}
     yield from (problem for problem in of_skipped_hosts(facts) if problem.client not in explained_clients)
@@ -168,7 +172,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from of_hold(facts.hold)
     # Of the whole journal, only that it could not be read is a finding.
     yield from _from(facts.operations, StatusTopic.OPERATION, "operations", lambda _: ())
-    yield from _from(facts.open_operations, StatusTopic.OPERATION, "operations", of_operations)
+    yield from _from(facts.open_operations, StatusTopic.OPERATION, "operations", lambda _: ())
     yield from _from(facts.journal_losses, StatusTopic.OPERATION, "operations", of_journal_losses)
     yield from stored
     if facts.own_check:
