@@ -92,6 +92,10 @@ def test_a_backup_is_fresh_up_to_the_maximum_age(created, freshness):
     assert checked(three_hsms(), [replace(BACKUP, created=created)], NOW, SPAN).freshness is freshness
 
 
+def test_a_backup_has_no_negative_age_if_our_clock_is_behind():
+    assert checked(three_hsms(), [replace(BACKUP, created=NOW + SPAN)], NOW, SPAN).age == timedelta()
+
+
 @pytest.mark.parametrize(
     ("states", "removal", "enough"),
     [

@@ -136,7 +136,7 @@ def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age:
     newest = newest_ready(backups, cluster.cluster_id)
     age = None
     if newest and newest.created:
-        age = now - newest.created
+        age = max(now - newest.created, timedelta())  # AWS's clock may be ahead of ours
     if (
         not existing_hsms(cluster)
         or cluster.state.awaits_activation
