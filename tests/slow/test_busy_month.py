@@ -1,4 +1,4 @@
-"""30 simulated days for each rate of key changes, checked every five minutes. `-s` prints the table."""
+"""30 simulated days for each rate of key changes, checked every five minutes. `-rP` prints the table."""
 
 from __future__ import annotations
 

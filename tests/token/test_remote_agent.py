@@ -21,6 +21,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.ssh_config import SshAddress
+from hsmctl.lab.client.software import install
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.io.agent_tokens import Tokens
@@ -119,6 +120,12 @@ def test_the_remote_command_is_constant_and_no_file_is_written(
     assert not any(secret in " ".join(COMMAND) for secret in (PASSWORD, USER, MODULE, LABEL))
     assert "SHA-256" in caplog.text
     assert PASSWORD not in caplog.text
+
+
+def test_a_python_that_cannot_use_the_library_of_a_lab_says_why(site: Site, tmp_path: Path) -> None:
+    library = install(tmp_path).library
+    with pytest.raises(Unreachable, match="remove the client's setting python"):
+        site.read(site.replica(0, module=str(library)))
 
 
 def test_errors_of_the_remote_agent_are_shown(site: Site) -> None:
