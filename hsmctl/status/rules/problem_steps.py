@@ -47,7 +47,7 @@ def with_resumption(problem: Problem, operation_id: str) -> Problem:
     if repair is None or not repair.is_done_by("hsm add", "hsm remove"):
         return problem
     resume = Command("operation resume", operation_id, cluster=None)
-    step = NextStep(StepAction.REPAIR, "Finish the interrupted operation", "", resume, due=True)
+    step = NextStep(StepAction.REPAIR, "Resume the operation", "It blocks other changes.", resume, due=True)
     position = next(index for index, own in enumerate(problem.steps) if own.due)
     later_steps = (replace(own, due=False) for own in problem.steps[position:])
     steps = (*problem.steps[:position], step, *later_steps)
