@@ -674,14 +674,16 @@ class ClientSetups(Service):
         """Its fix changes nothing on the host, whose applications need the other cluster."""
         served_ids = [other.cluster_id for other in served]
         check = Command("client check", host, cluster=served_ids[0])
-        add = own_section(self.context, served[0], self.account.described).command({"clients": host}, add=True)
+        move: str = own_section(self.context, served[0], self.account.described).command({"clients": host}, add=True)
+        if self.use(ExpectedClients).is_listed_for(cluster, host):
+            move += " and " + self._unlisting(cluster, host)
         return ClientFinding(
             host=host,
             component="host",
             what=OTHER_CLUSTER,
             level=FindingLevel.BAD,
             says=f"serves {some(served_ids)}, not {cluster.cluster_id}",
-            fix="give it to that cluster: " + add + ", and check it with: " + check,
+            fix="give it to that cluster: " + move + ", and check it with: " + check,
         )
 
     def _connection_finding(
@@ -778,6 +780,7 @@ class ClientSetups(Service):
         expected = CheckInputs.of(step.inputs)
         state = self.connection.clients.look(expected.host)
         self.use(ExpectedClients).remember(state)
+        self._remember_left_clusters(state)
         wrong_components = [
             component.name for component in state.components if component.own_tool and not _is_set(component, expected)
         ]
@@ -785,6 +788,15 @@ class ClientSetups(Service):
             why = f"the configuration is still wrong: {', '.join(wrong_components)}"
             raise Partial(state.host, why, Command("client check", state.host, cluster=SAME_CLUSTER))
         return {"client": state.host}
+
+    def _remember_left_clusters(self, state: ClientState) -> None:
+        """Tell `status` about the clusters that list a host which no longer serves them."""
+        if not any(state.host in (section.clients or ()) for section in self.context.cluster.values()):
+            return
+        for cluster in self.account.clusters():
+            is_listed = self.use(ExpectedClients).is_listed_for(cluster, state.host)
+            if is_listed and (served := self._served_instead(cluster, state)):
+                self._remember(cluster, state.host, [self._other_cluster_finding(cluster, state.host, served)])
 
     def _plan(
         self,
@@ -825,13 +837,16 @@ class ClientSetups(Service):
         """The commands that move a host in the context from its old clusters to this one."""
         for old in self.account.described():
             if old.cluster_id in old_ids and self.use(ExpectedClients).is_listed_for(old, host):
-                others = [entry.name for entry in self.connection.context_of(old).clients if entry.name != host]
-                section = own_section(self.context, old, self.account.described)
-                remove = section.command({"clients": ",".join(others) or "[]"})
-                yield f"afterwards, to take {host} off the hosts of {old.cluster_id}: " + remove
+                yield f"afterwards, to take {host} off the hosts of {old.cluster_id}: " + self._unlisting(old, host)
         if not self.connection.host_names(cluster, (host,)):
             add = own_section(self.context, cluster, self.account.described).command({"clients": host}, add=True)
             yield f"afterwards, to list {host} as a host of {cluster.cluster_id}: " + add
+
+    def _unlisting(self, cluster: Cluster, host: str) -> str:
+        """The command that takes a host off a cluster's list in the context."""
+        others = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name != host]
+        section = own_section(self.context, cluster, self.account.described)
+        return section.command({"clients": ",".join(others) or "[]"})
 
 
 def _check_changeable(state: ClientState) -> None:

@@ -147,6 +147,7 @@ class StatusChecks(Service):
                 cluster=cluster,
                 at=now,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
+                context_clients=frozenset(entry.name for entry in self.context.clients),
                 checked_users=self.connection.context_of(cluster).checked_users,
                 accepted_users=required_users(self.connection.context_of(cluster)).accepted,
                 open_operations=_operations_of(cluster.cluster_id, journal),

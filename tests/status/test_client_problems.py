@@ -296,13 +296,37 @@ def test_a_host_that_cannot_connect_is_not_hidden_by_the_next():
     assert "next: hsmctl client check app1" in typed("sync check").out
 
 
-def test_switching_a_host_says_how_to_move_it_in_the_context():
+OTHER = "cluster-c2c3c4c5c6c"
+TAKE_OFF = f"hsmctl config set cluster.{CLUSTER}.clients '[]'"
+ADD = f"hsmctl config set cluster.{OTHER}.clients app1 --add"
+
+
+def two_clusters():
+    """An hsmctl for a world with a second cluster; `owner` is the cluster whose section lists app1."""
     world = healthy()
     hsms = tuple(replace(hsm, address=f"10.7.7.{number}") for number, hsm in enumerate(three_hsms().hsms, 1))
-    other = replace(three_hsms(), cluster_id="cluster-c2c3c4c5c6c", tags={}, hsms=hsms)
-    world.plane.held[other.cluster_id] = other
-    sections = {CLUSTER: ClusterEntry(clients=("app1",)), other.cluster_id: ClusterEntry(clients=())}
-    line = f"client configure app1 --cluster {other.cluster_id} --dry-run"
-    ran = hsmctl(world, *line.split(), context=replace(world.context, cluster=sections))
-    assert f"hsmctl config set cluster.{CLUSTER}.clients '[]'" in ran.out + ran.err
-    assert f"hsmctl config set cluster.{other.cluster_id}.clients app1 --add" in ran.out + ran.err
+    world.plane.held[OTHER] = replace(three_hsms(), cluster_id=OTHER, tags={}, hsms=hsms)
+
+    def typed(line, owner=CLUSTER):
+        sections = {CLUSTER: ClusterEntry(clients=()), OTHER: ClusterEntry(clients=())}
+        sections[owner] = ClusterEntry(clients=("app1",))
+        return hsmctl(world, *line.split(), context=replace(world.context, cluster=sections))
+
+    return typed
+
+
+def test_switching_a_host_says_how_to_move_it_in_the_context():
+    ran = two_clusters()(f"client configure app1 --cluster {OTHER} --dry-run")
+    assert TAKE_OFF in ran.out + ran.err
+    assert ADD in ran.out + ran.err
+
+
+def test_a_switched_host_is_a_problem_of_its_old_cluster_until_it_is_moved_in_the_context():
+    typed = two_clusters()
+    status = f"status {CLUSTER} --no-reach"
+    assert typed(f"client configure app1 --cluster {OTHER}").code == 0
+    assert f"client app1: serves {OTHER}, not {CLUSTER}" in typed(status).out
+    advice = typed(f"client check app1 --cluster {CLUSTER}").out
+    assert TAKE_OFF in advice
+    assert ADD in advice
+    assert typed(status, owner=OTHER).code == 0

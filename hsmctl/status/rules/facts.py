@@ -76,6 +76,8 @@ class Facts:
     at: datetime
     clients: frozenset[str] = frozenset()
     """The names of the clients that the context gives the cluster."""
+    context_clients: frozenset[str] = frozenset()
+    """Those of all its clusters."""
     checked_users: tuple[str, ...] = ("",)
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
     accepted_users: frozenset[str] = frozenset()
@@ -155,8 +157,10 @@ class Facts:
         return client in self.client_hosts and len(self.client_hosts) > 1
 
     def is_host_gone(self, client: str, seen_at: datetime) -> bool:
-        """Whether the context does not name a client, and nobody has looked at it for a day."""
-        return client not in self.clients and self.at - seen_at > RECENT
+        """Whether a client is another cluster's, or unknown to the context and nobody has looked at it for a day."""
+        if client in self.clients:
+            return False
+        return client in self.context_clients or self.at - seen_at > RECENT
 
     def is_unhealthy(self, hsm_id: str) -> bool:
         """Whether CloudWatch's last value says so."""
