@@ -8,7 +8,7 @@ from datetime import timedelta
 
 from support.command_run import hsmctl
 from support.hostile_labels import hostile
-from support.world import CLUSTER, HSMS, World
+from support.world import CLUSTER, HSMS, World, aes
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, Unreachable
@@ -108,3 +108,10 @@ def test_lint_has_monitoring_output() -> None:
     assert ran.out.startswith("LAB KEY CRITICAL - ")
     assert len(ran.out.splitlines()) == 1
     assert 'rule="KY-07"' in hsmctl(World(), "key", "lint", "-o", "prometheus").out
+
+
+def test_the_step_that_several_keys_share_names_the_context() -> None:
+    world = World([replace(aes(label), attributes=frozenset({"extractable"})) for label in ("one", "two")])
+    ran = hsmctl(world, "key", "lint", "--rule", "KY-01", "--profile", "ops")
+    (step,) = (line for line in ran.out.splitlines() if "key set KEY" in line)
+    assert "--profile ops" in step

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import click
 
-from hsmctl.base.command import change_commands
+from hsmctl.base.command import Advice, change_commands, parts_of
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
@@ -252,10 +252,17 @@ def _violation_words(violation: str, owner: str, rows: Sequence[LintRow], page: 
 
 def _step_lines(steps: str) -> Iterator[str]:
     """Each step on its own line, not wrapped, so that it can be copied."""
-    first, *later = steps.split("; ")
-    yield f"  next  {first}"
-    for step in later:
-        yield f"        {step}"
+    line = "  next  "
+    for part in parts_of(steps):
+        if isinstance(part, Advice):  # a command stays whole, so that it gets its context when it is written
+            line += part
+            continue
+        ending, *beginnings = part.split("; ")
+        line += ending
+        for beginning in beginnings:
+            yield line
+            line = "        " + beginning
+    yield line
 
 
 def _shared_step(rule: RuleRow, owner: str, rows: Sequence[LintRow]) -> str:
