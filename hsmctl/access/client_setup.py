@@ -397,7 +397,12 @@ class ClientSetups(Service):
         if pair:
             pair = pair.on(host)
         steps = self._configure_steps(cluster, state, pair, may_switch=may_switch)
-        return self._plan(cluster, state, f"configure the CloudHSM client of {host}", steps, pair)
+        plan = self._plan(cluster, state, f"configure the CloudHSM client of {host}", steps, pair)
+        if cluster.state in _BEFORE_TLS or any(self._ca_expiry(pem, cluster) for pem in state.ca_files.values()):
+            return plan
+        install = Command("client install-ca", host, cluster=cluster.cluster_id)
+        untrusted = f"the CA of {cluster.cluster_id} was not found on {host}, which needs it to connect: " + install
+        return replace(plan, warnings=(*plan.warnings, untrusted))
 
     def plan_set_up(self, cluster: Cluster, host: str, ca: str = "", pair: CertificatePaths | None = None) -> Plan:
         """Plan what a host lacks to be a client: the CA first, as in AWS's guide, then the addresses. It may be empty.

@@ -10,7 +10,7 @@ from support.state.remembered import memory_of, said
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 from support.world_faults import FAULTS, healthy
 
-from hsmctl.aws.cluster import HsmState
+from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
@@ -330,3 +330,13 @@ def test_a_switched_host_is_a_problem_of_its_old_cluster_until_it_is_moved_in_th
     assert TAKE_OFF in advice
     assert ADD in advice
     assert typed(status, owner=OTHER).code == 0
+
+
+def test_configuring_a_host_warns_if_it_lacks_the_ca():
+    world = healthy()
+    advice = f"which needs it to connect: hsmctl client install-ca app1 --cluster {CLUSTER}"
+    assert advice not in run(world, "client configure app1 --dry-run").out
+    FAULTS["client-ca"](world)
+    assert advice in run(world, "client configure app1 --dry-run").out
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.UNINITIALIZED)
+    assert advice not in run(world, "client configure app1 --dry-run").out

@@ -160,7 +160,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from _from(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
     yield from _from(facts.expiries, StatusTopic.CERTIFICATE, "certificates", partial(of_certificates, facts.at))
     yield from paths
-    # An interrupted operation can leave clients outdated, and they cannot be configured until it has ended.
+    # Before the clients: an interrupted removal has taken an address off them, which configuring would put back.
     yield from of_operations(value_or(facts.open_operations, ()))
     yield from clients
     explained_clients = troubled_clients | {problem.client for problem in stored}
