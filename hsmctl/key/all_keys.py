@@ -24,7 +24,7 @@ from hsmctl.key.cluster_keys import matching, token_fingerprint
 from hsmctl.key.keys import Keys, Listing
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.lint_rules import Doubt
-from hsmctl.key.rules.sharing import Reports, reports_of
+from hsmctl.key.rules.sharing import Reports, reported_identity, reports_of
 from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_count import KeyCount
@@ -159,10 +159,10 @@ def _joined(own_keys: Sequence[Key], user: str, reported: KeyListing) -> tuple[K
     other_keys = []
     for report in reported.keys:
         is_seen = reported.lister[report.reference] == user
-        is_on_some_hsms = report.coverage == INCONSISTENT and not report.differing  # the token's HSM may lack it
-        has_cli_failed = user not in reported.listed_by
-        if has_cli_failed or is_on_some_hsms:
+        if user not in reported.listed_by:  # cloudhsm-cli has failed for this user
             is_seen = report.is_visible_to(user) and as_key(report).identity in own_identities
+        elif is_seen and report.coverage == INCONSISTENT and not report.differing:
+            is_seen = reported_identity(report) in own_identities  # the token may have asked an HSM that lacks it
         if is_seen:
             seen_reports.append(report)
         elif report.token:
