@@ -189,8 +189,8 @@ def _confirm(terminal):
 
 
 def _arrives_at(terminal, name, hsms):
-    screen = terminal.sees("HSMs active|STOPPED", seconds=_BRING_UP_SECONDS)
-    assert f"› {name} " in screen, screen
+    terminal.sees("HSMs active|STOPPED", seconds=_BRING_UP_SECONDS)
+    screen = terminal.sees(f"› {name} ")  # the first sight can be of a screen that is only half drawn
     assert f"✓ {hsms} HSMs active" in screen, screen
     assert "×" not in screen, screen
 

@@ -73,6 +73,7 @@ class Monitors:
 def test_quiet_when_healthy_and_an_alarm_for_each_fault(scale):
     with rehearsal("--hsms 2 --seed-keys 2 --workload --key-changes 600 --copy-time 1s") as lab, socket() as closed:
         closed.bind(("127.0.0.1", 0))
+        lab.add_settings('count_only_users = ["batch_cu"]')
         monitors = Monitors(lab)
         for _ in range(max(2, round(10 * scale))):
             assert monitors.reports() == {}
