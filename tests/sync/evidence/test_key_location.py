@@ -344,3 +344,11 @@ def test_no_hsm_is_named_wrongly_as_certain(pytestconfig: pytest.Config) -> None
     assert tally["certain and right"] > 0
     assert tally["certain and right"] + tally["probable and right"] > tally.total() / 2
     assert tally["probable and wrong"] < tally.total() / 20
+
+
+@pytest.mark.parametrize(("whole", "ending"), [(ONE_FEWER, "last counted: 8 on b; 9 on a."), (EQUAL, "key count.")])
+def test_counts_that_differ_are_shown_although_an_hsm_has_none(whole, ending):
+    series = {**whole.series[KEY_METRIC], "c": []}
+    finding = found(replace(whole, series={KEY_METRIC: series}, counts={KEY_METRIC: latest(series)}))
+    assert finding.hsms == ()
+    assert any(clue.says.endswith(ending) for clue in finding.clues)

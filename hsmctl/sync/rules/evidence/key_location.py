@@ -17,7 +17,7 @@ from hsmctl.cluster.rules.audit_log import OPCODES, gaps
 from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED, CountGaps, odd_ones
 from hsmctl.cluster.rules.lasting_gaps import LastingGap
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, Clue, ClusterEvidence, KeyAge, minute
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, Clue, ClusterEvidence, KeyAge, minute
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_events import LoggedKey, handle_of, logged_keys
 
@@ -205,7 +205,11 @@ class KeyLocator:
         counts = self._counts
         source = "CloudWatch"
         if counts is None:
-            return Clue("The counts are incomplete", "Not every HSM has a recent key count.", source)
+            says = "Not every HSM has a recent key count."
+            last_counts = self._evidence.counts.get(KEY_METRIC, {})
+            if len(set(last_counts.values())) > 1:
+                says += f" Token keys last counted: {odd_ones(last_counts)}."
+            return Clue("The counts are incomplete", says, source)
         behind = [gap for gap in counts.gaps.values() if gap]
         if not self._history.is_quiet:
             return _busy_count_clue(counts, is_about_key=key_counts is not None)
