@@ -68,8 +68,8 @@ def named_screen(words: Sequence[str]) -> tuple[str, str] | None:
     """
     if not words:
         return None
+    from hsmctl.screens.frame.unavailable_command import find_command
     from hsmctl.screens.state.command_list import NOUNS
-    from hsmctl.screens.views.unavailable_command import find_command
 
     name, *rest = words
     screen = find_command(name, NOUNS)
@@ -146,7 +146,7 @@ def screenshot(
 
 def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
     """Return the settings that `run` would refuse, by their keys in the configuration file."""
-    from hsmctl.screens.views.custom_keys import checked_keys
+    from hsmctl.screens.frame.custom_keys import checked_keys
     from hsmctl.screens.widgets.theme import checked_theme
 
     try:
@@ -181,7 +181,7 @@ def _app(
 ) -> HsmctlApp:
     """Create the app with the configured theme and keys; `theme` is the default."""
     from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.views.custom_keys import checked_keys
+    from hsmctl.screens.frame.custom_keys import checked_keys
     from hsmctl.screens.widgets.theme import checked_theme
 
     theme_name = checked_theme(ui.theme) or theme

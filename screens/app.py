@@ -10,6 +10,13 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, cast
 
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.command_palette import CommandProvider
+from hsmctl.screens.frame.command_runner import FormOpened, HandedOver
+from hsmctl.screens.frame.data_screen import Location
+from hsmctl.screens.frame.overall_screen import OverallScreen
+from hsmctl.screens.frame.registry import commands_by_screen, screen_class
+from hsmctl.screens.frame.session_app import SessionApp
 from hsmctl.screens.signals import handle_signals
 from hsmctl.screens.state.background_threads import call, start
 from hsmctl.screens.state.command_list import FLEET, HSM, INITIALIZATION, KEY, OVERVIEW, SYNC, TOKENS
@@ -22,14 +29,7 @@ from hsmctl.screens.state.session_group import (
     open_contexts,
     open_sessions,
 )
-from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.command_palette import CommandProvider
-from hsmctl.screens.views.command_runner import FormOpened, HandedOver
-from hsmctl.screens.views.data_screen import Location
 from hsmctl.screens.views.fleet import FleetScreen
-from hsmctl.screens.views.overall_screen import OverallScreen
-from hsmctl.screens.views.registry import commands_by_screen, screen_class
-from hsmctl.screens.views.session_app import SessionApp
 from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
 from textual import on, work
 from textual.app import ScreenStackError
@@ -318,7 +318,7 @@ class HsmctlApp(SessionApp):
 
         Screens are kept with their data and cursor, so that switching tabs asks nothing again. Those of HSMs are not.
         """
-        from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
+        from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 
         noun, cluster, item, token = location
         if noun == FLEET.name:
@@ -379,7 +379,7 @@ class HsmctlApp(SessionApp):
 
     @on(FormOpened)
     def _form_opened(self, event: FormOpened) -> None:
-        from hsmctl.screens.views.command_form import open_form
+        from hsmctl.screens.frame.command_form import open_form
 
         if event.screen not in self.screen_stack:  # another screen or context was opened meanwhile
             event.window.leave()

@@ -8,9 +8,9 @@ import re
 from collections.abc import Sequence
 
 from hsmctl.screens.app import HsmctlApp
-from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.export import svg
-from hsmctl.screens.views.unavailable_command import find_command
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.export import svg
+from hsmctl.screens.frame.unavailable_command import find_command
 from hsmctl.screens.widgets.theme import COVER
 from textual.keys import REPLACED_KEYS, Keys, key_to_character
 from textual.pilot import Pilot

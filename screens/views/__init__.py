@@ -1,1 +1,1 @@
-"""The screens that `:NAME` opens, and what they share."""
+"""The screens that `:NAME` opens: a file or a folder for each subject."""

@@ -5,14 +5,14 @@ from __future__ import annotations
 from datetime import datetime
 from typing import ClassVar
 
+from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.overall_screen import OverallScreen
+from hsmctl.screens.frame.problem_panel import problem_columns, problem_keys, show_problems
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CHECK, FILTER, FIX, OPEN
 from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.views.check_verdict import hsm_tiles
-from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.fleet_table import fleet_verdict
-from hsmctl.screens.views.overall_screen import OverallScreen
-from hsmctl.screens.views.problem_panel import problem_columns, problem_keys, show_problems
+from hsmctl.screens.widgets.check_verdict import hsm_tiles
 from hsmctl.screens.widgets.facts import problem_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.table import Table

@@ -9,16 +9,16 @@ from functools import partial
 from itertools import groupby
 from typing import ClassVar
 
+from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.frame.own_data import OwnData
+from hsmctl.screens.frame.problem_panel import sentence
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.cluster_verdict import problem_word
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command
 from hsmctl.screens.state.command_list import FILTER
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.short_names import listed
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.views.initialization import UP
-from hsmctl.screens.views.own_data import OwnData
-from hsmctl.screens.views.problem_panel import sentence
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import Detail, heading

@@ -8,6 +8,9 @@ from datetime import datetime
 from functools import partial
 from typing import ClassVar
 
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.fix import fix_action
+from hsmctl.screens.frame.row_data import RowData
 from hsmctl.screens.state.background_threads import THREADS, call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.client_rows import (
@@ -30,9 +33,6 @@ from hsmctl.screens.state.hints import error_hint, error_text
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.fix import fix_action
-from hsmctl.screens.views.row_data import RowData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading

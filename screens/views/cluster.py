@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import ClassVar
 
+from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.problem_panel import sentence
 from hsmctl.screens.state.cluster_problems import hsm_problem, problems_of, worst_hsms_first
 from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, problem_word
 from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization, report_command
@@ -26,11 +29,7 @@ from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.state.shared_forms import RESET_LOGIN
 from hsmctl.screens.state.short_names import state_word, zone_names
 from hsmctl.screens.views.cluster_details import certificate_lines, change_lines
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.hsm_details import count_text, hsm_description
-from hsmctl.screens.views.measure_panel import MeasurePanel
-from hsmctl.screens.views.problem_panel import sentence
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import Detail, heading
@@ -40,6 +39,7 @@ from hsmctl.screens.widgets.facts import (
     section,
 )
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
+from hsmctl.screens.widgets.measure_panel import MeasurePanel
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
 from textual.app import ComposeResult

@@ -14,8 +14,8 @@ from hsmctl.base.settings.loader import config_path
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
+    from hsmctl.screens.frame.data_screen import DataScreen
     from hsmctl.screens.state.other_contexts import OtherContexts
-    from hsmctl.screens.views.data_screen import DataScreen
 
 
 class ContextCompleted(Message):

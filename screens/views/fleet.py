@@ -5,6 +5,10 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable
 from typing import TYPE_CHECKING, ClassVar
 
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.overall_screen import OverallScreen
+from hsmctl.screens.frame.problem_panel import ProblemPanel, problem_keys
 from hsmctl.screens.state.command import UiCommand, needs_initialization
 from hsmctl.screens.state.command_list import (
     CHECK,
@@ -25,10 +29,6 @@ from hsmctl.screens.state.last_known import read_last_known
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 from hsmctl.screens.views import fleet_empty
-from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.data_screen import Description
-from hsmctl.screens.views.overall_screen import OverallScreen
-from hsmctl.screens.views.problem_panel import ProblemPanel, problem_keys
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap
@@ -262,7 +262,7 @@ class FleetScreen(OverallScreen):
             return fact_lines((("module", entry.module), ("label", entry.label), ("host", entry.host)), room.width)
         if self.cluster is None:
             return ()
-        from hsmctl.screens.views.check_verdict import hsm_tiles
+        from hsmctl.screens.widgets.check_verdict import hsm_tiles
         from hsmctl.screens.widgets.facts import cluster_facts
         from hsmctl.screens.widgets.tiles import tile_lines
 

@@ -14,8 +14,8 @@ from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.views.check_verdict import result_age, result_cell, token_status
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.check_verdict import result_age, result_cell, token_status
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 

@@ -7,6 +7,8 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import ClassVar, NamedTuple
 
+from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.frame.data_screen import Description, Location
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of, problems_of_hsm
@@ -28,15 +30,13 @@ from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.state.read_network import read_paths
 from hsmctl.screens.state.short_names import state_word
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.data_screen import Description, Location
 from hsmctl.screens.views.hsm_details import client_lines, health_lines, hsm_description, hsm_findings, peer_lines
-from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.timeline import EVENT_COLUMNS, TimelineRow, event_details, parse_time
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, note_lines
 from hsmctl.screens.widgets.facts import hsm_facts, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.measure_panel import MeasurePanel
 from hsmctl.screens.widgets.panel import Area, Panel, Split
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import TextWindow

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import problems_of_hsm
 from hsmctl.screens.state.fleet_state import FleetState
@@ -11,7 +12,6 @@ from hsmctl.screens.state.hsm_figures import HsmFigures
 from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import Reachability
-from hsmctl.screens.views.fix import fix_title
 from hsmctl.screens.widgets.column import apart
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import finding_lines, hsm_facts, next_step_text, section

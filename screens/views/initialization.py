@@ -12,6 +12,11 @@ from functools import partial
 from itertools import chain
 from typing import ClassVar
 
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.command_runner import HandedOver
+from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.plan_change import confirm_and_resume
+from hsmctl.screens.frame.unavailable_command import why_unavailable
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage, read_progress
@@ -23,13 +28,8 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.command_runner import HandedOver
 from hsmctl.screens.views.context_form import ask_for_context
-from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, count_line, exposure_lines, step_lines, summary
-from hsmctl.screens.views.plan_change import confirm_and_resume
-from hsmctl.screens.views.unavailable_command import why_unavailable
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading

@@ -8,6 +8,11 @@ from dataclasses import replace
 from functools import partial
 from typing import ClassVar
 
+from hsmctl.screens.frame.base_screen import token_values
+from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
+from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.own_data import OwnData
+from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
 from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
@@ -26,12 +31,7 @@ from hsmctl.screens.state.key_rows import (
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.shared_forms import MECHANISMS, TEST_TOKEN
 from hsmctl.screens.state.sync_check import CheckOptions
-from hsmctl.screens.views.base_screen import token_values
-from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
-from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.key_details import key_lines, lint_fix
-from hsmctl.screens.views.own_data import OwnData
-from hsmctl.screens.views.unavailable_command import read_line, why_refused
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, apart
 from hsmctl.screens.widgets.facts import marked, section

@@ -6,15 +6,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.fix import fix_title
+from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.fix import fix_title
-from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines

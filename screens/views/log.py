@@ -8,14 +8,14 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, ClassVar
 
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import DESCRIBE, FILTER, OPEN, OPERATION
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.data_screen import Description
-from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines, heading

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import ClassVar
 
+from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import unfinished_beside_clusters
 from hsmctl.screens.state.command import UiCommand, form_command
@@ -14,7 +15,6 @@ from hsmctl.screens.state.command_list import DESCRIBE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.facts import Fact, finding_lines, section

@@ -8,6 +8,9 @@ from datetime import datetime
 from itertools import groupby
 from typing import ClassVar
 
+from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.fix import fix_action
 from hsmctl.screens.state.background_threads import stream
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CLIENT, CLIENTS, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
@@ -16,9 +19,6 @@ from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.read_network import checked_client, read_paths
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.data_screen import Description
-from hsmctl.screens.views.fix import fix_action
 from hsmctl.screens.views.net_links import link_lines
 from hsmctl.screens.views.net_path import cause_lines, hop_lines, path_lines, probe_words
 from hsmctl.screens.widgets.banner import verdict_lines

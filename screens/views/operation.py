@@ -8,6 +8,9 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import ClassVar
 
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.plan_change import confirm_and_resume
 from hsmctl.screens.state.background_commands import CommandResult
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
@@ -16,9 +19,6 @@ from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, FIX, RE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.data_screen import Description
-from hsmctl.screens.views.plan_change import confirm_and_resume
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines

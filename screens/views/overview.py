@@ -8,6 +8,9 @@ from datetime import datetime, timedelta
 from functools import cache, partial
 from typing import ClassVar
 
+from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.problem_panel import ProblemPanel, problem_keys
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.cluster_problems import causes_of
 from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict
@@ -29,10 +32,7 @@ from hsmctl.screens.state.hsm_figures import figures_by_zone
 from hsmctl.screens.state.mark_rank import is_problem
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 from hsmctl.screens.views import recent_events
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.hsm_details import hsm_description
-from hsmctl.screens.views.measure_panel import MeasurePanel
 from hsmctl.screens.views.overview_panels import (
     NOT_READ,
     READING,
@@ -44,12 +44,12 @@ from hsmctl.screens.views.overview_panels import (
     key_count_note,
     no_client_lines,
 )
-from hsmctl.screens.views.problem_panel import ProblemPanel, problem_keys
 from hsmctl.screens.views.zone_cards import HsmClicked, ZoneCards
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, problem_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
+from hsmctl.screens.widgets.measure_panel import MeasurePanel
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
 from textual import on, work

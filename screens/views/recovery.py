@@ -7,14 +7,14 @@ from collections.abc import Callable, Mapping
 from datetime import datetime
 from typing import ClassVar, NamedTuple
 
+from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.views.backups import DRILL
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.fix import fix_title
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading

@@ -12,6 +12,8 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
+from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
 from hsmctl.screens.state.cluster_verdict import checked_earlier
@@ -24,11 +26,9 @@ from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.state.token_steps import token_steps
 from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
-from hsmctl.screens.views.check_verdict import check_scope, check_verdict
-from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
-from hsmctl.screens.views.data_screen import Description
 from hsmctl.screens.views.sync_coverage import Compared
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.check_verdict import check_scope, check_verdict
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign

@@ -16,7 +16,7 @@ from hsmctl.screens.state.cluster_problems import replica_mark
 from hsmctl.screens.state.mark_rank import is_problem, rank
 from hsmctl.screens.state.short_names import zone_names
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.views.check_verdict import key_count, replica_tiles
+from hsmctl.screens.widgets.check_verdict import key_count, replica_tiles
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tiles import tile_lines

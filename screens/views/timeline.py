@@ -10,6 +10,8 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import ClassVar
 
+from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
@@ -17,8 +19,6 @@ from hsmctl.screens.state.command_list import ALARMS, FILTER, OPEN, SESSIONS, SI
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.state.short_names import listed
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines

@@ -7,6 +7,9 @@ from datetime import datetime
 from functools import partial
 from typing import ClassVar
 
+from hsmctl.screens.frame.command_runner import HandedOver
+from hsmctl.screens.frame.overall_screen import OverallScreen
+from hsmctl.screens.frame.row_data import RowData
 from hsmctl.screens.state.command import UiCommand, has_several_tokens
 from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, KEY, OPEN, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
@@ -14,11 +17,8 @@ from hsmctl.screens.state.hints import error_hint
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.shared_forms import COMPARE, FAILED_LOGINS, MECHANISMS, RESET_LOGIN, TEST_TOKEN
 from hsmctl.screens.state.token_reader import TokenReader
-from hsmctl.screens.views.check_verdict import check_verdict, token_status
-from hsmctl.screens.views.command_runner import HandedOver
-from hsmctl.screens.views.overall_screen import OverallScreen
-from hsmctl.screens.views.row_data import RowData
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.check_verdict import check_verdict, token_status
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.facts import Fact, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, role, sign

@@ -9,6 +9,10 @@ from functools import partial
 from itertools import groupby, islice
 from typing import ClassVar
 
+from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.frame.data_screen import Description, screen_of_problem
+from hsmctl.screens.frame.fix import fix_title
+from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
@@ -17,10 +21,6 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import event_mark, event_title
 from hsmctl.screens.state.shared_forms import FAILED_LOGINS, RESET_LOGIN
 from hsmctl.screens.views.cluster_details import change_lines
-from hsmctl.screens.views.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.views.data_screen import Description, screen_of_problem
-from hsmctl.screens.views.fix import fix_title
-from hsmctl.screens.views.own_data import OwnData
 from hsmctl.screens.views.recent_events import read_recent_events
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans

@@ -195,7 +195,7 @@ def child(scene: str) -> None:
     """An app over a world in memory, which says READY in its title line once the scene is whole."""
     sys.path[:0] = [str(ROOT / "tests")]
     from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.views.base_screen import BaseScreen
+    from hsmctl.screens.frame.base_screen import BaseScreen
     from support.world import CLUSTER
 
     from hsmctl.base.errors import Unreachable

@@ -8,7 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from hsmctl.screens.views.command_form import typed_values
+from hsmctl.screens.frame.command_form import typed_values
 from support import world
 from support.host.memory_clients import MemoryConsoles
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion

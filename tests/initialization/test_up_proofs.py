@@ -10,7 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from hsmctl.screens.views.command_form import typed_values
+from hsmctl.screens.frame.command_form import typed_values
 from support import world
 from support.aws.memory_secrets import refusal
 from support.changes.ordinary_world import SecurityGroup

@@ -9,11 +9,11 @@ from threading import Event
 from typing import cast
 
 import pytest
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.command_palette import CommandProvider
 from hsmctl.screens.state.command import UiCommand, completions
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, COMMON, COPY, DESCRIBE, NOUNS, SYNC
-from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.cluster import ClusterScreen
-from hsmctl.screens.views.command_palette import CommandProvider
 from hsmctl.screens.views.fleet import FleetScreen
 from hsmctl.screens.views.initialization import InitializationScreen
 from hsmctl.screens.views.key import KeyScreen

@@ -10,9 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.command_list import COMMON, NOUNS
 from hsmctl.screens.views.backups import FORMS as BACKUP_FORMS
-from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.views.cluster import FORMS
 from hsmctl.screens.views.key import KEYS
 from hsmctl.screens.views.kms import KMS_FORMS

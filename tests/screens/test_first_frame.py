@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from hsmctl.screens.app import HsmctlApp
-from hsmctl.screens.views.base_screen import BaseScreen
+from hsmctl.screens.frame.base_screen import BaseScreen
 from support.screens.stage import opened
 from support.world import World
 from textual.screen import Screen

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from hsmctl.screens.views.command_form import typed_values
-from hsmctl.screens.views.fix import fix_action
-from hsmctl.screens.views.unavailable_command import read_line, why_refused
+from hsmctl.screens.frame.command_form import typed_values
+from hsmctl.screens.frame.fix import fix_action
+from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from support.screens.stage import opened
 from support.suggested_commands import parsed
 from support.world import CLUSTER, HSMS

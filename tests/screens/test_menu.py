@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.command import Offer, UiCommand
 from hsmctl.screens.state.menu_search import begins_an_entry, matching
-from hsmctl.screens.views.registry import commands_by_screen
 from support.screens.stage import opened
 from support.world import CLUSTER, World
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from importlib import import_module
 
-from hsmctl.screens.views.registry import commands_by_screen
-from hsmctl.screens.views.unavailable_command import is_shell_only
+from hsmctl.screens.frame.registry import commands_by_screen
+from hsmctl.screens.frame.unavailable_command import is_shell_only
 
 from hsmctl.app import forms
 from hsmctl.app.root import MODULES

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 from hsmctl.screens.client_shell import ssh_command
+from hsmctl.screens.frame.command_form import typed_values
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.command_list import ADD
 from hsmctl.screens.state.problem_screens import screen_of
-from hsmctl.screens.views.command_form import typed_values
 from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.password_window import password_asker
 from hsmctl.screens.widgets.plot import bar_line, over_time

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.fix import fix_action, open_fix
+from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.command_list import COMMON
-from hsmctl.screens.views.base_screen import BaseScreen
-from hsmctl.screens.views.fix import fix_action, open_fix
-from hsmctl.screens.views.registry import commands_by_screen
 from hsmctl.screens.widgets.wait_window import WaitWindow
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import Stage, staged

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
+from hsmctl.screens.frame.fix import FixAction, open_fix
 from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.views.fix import FixAction, open_fix
 from support.net.connectivity import scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
 from support.screens.stage import NEVER, opened, staged

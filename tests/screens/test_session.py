@@ -7,9 +7,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from hsmctl.screens.frame.custom_keys import checked_keys
+from hsmctl.screens.frame.session_app import AWS_EVERY, LAB_EVERY
 from hsmctl.screens.state.preferences import SLOWEST, Preferences, PreferencesFile
-from hsmctl.screens.views.custom_keys import checked_keys
-from hsmctl.screens.views.session_app import AWS_EVERY, LAB_EVERY
 from hsmctl.screens.widgets.prompt import CommandLine
 from hsmctl.screens.widgets.theme import checked_theme as checked_theme
 from support.screens.contexts import configured

@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.views.export import ending, file_name, formatted
+from hsmctl.screens.frame.export import ending, file_name, formatted
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.table import SortOrder, natural_key, sorted_by
 from support.screens.stage import Stage, opened, staged

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from weakref import WeakKeyDictionary
 
-from hsmctl.screens.views.cluster_screen import ClusterOrTokenScreen
-from hsmctl.screens.views.command_runner import CommandRunner
-from hsmctl.screens.views.navigation import Navigation
+from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
+from hsmctl.screens.frame.command_runner import CommandRunner
+from hsmctl.screens.frame.navigation import Navigation
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.table import Table

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 
+from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import BASIC, COMMON
-from hsmctl.screens.views.base_screen import BaseScreen
 from textual.command import DiscoveryHit, Hit, Hits, Provider
 from textual.content import Content
 

@@ -16,7 +16,7 @@ from hsmctl.change.storage import Hold
 from hsmctl.sync.holds import ClusterHolds
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.data_screen import DataScreen
+    from hsmctl.screens.frame.data_screen import DataScreen
 
     from hsmctl.aws.cluster import Cluster
 

@@ -16,7 +16,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.data_screen import DataScreen
+    from hsmctl.screens.frame.data_screen import DataScreen
 
 Data = TypeVar("Data")
 

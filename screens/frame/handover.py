@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from hsmctl.screens.frame.command_menu import CommandMenu
+from hsmctl.screens.frame.command_prompt import CommandPrompt
+from hsmctl.screens.frame.command_runner import CommandRunner, HandedOver
+from hsmctl.screens.frame.data_screen import DataScreen
+from hsmctl.screens.frame.unavailable_command import find_command
 from hsmctl.screens.state.command_list import ABANDON
-from hsmctl.screens.views.command_menu import CommandMenu
-from hsmctl.screens.views.command_prompt import CommandPrompt
-from hsmctl.screens.views.command_runner import CommandRunner, HandedOver
-from hsmctl.screens.views.data_screen import DataScreen
-from hsmctl.screens.views.unavailable_command import find_command
 
 
 class Handover:

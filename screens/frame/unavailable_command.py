@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 
+from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state import command_list
 from hsmctl.screens.state.command import (
     CommandTarget,
@@ -16,7 +17,6 @@ from hsmctl.screens.state.command import (
     in_lab,
     needs_initialization,
 )
-from hsmctl.screens.views.registry import commands_by_screen
 
 OWN_WAYS: Mapping[str, UiCommand] = {
     "sync hold set": command_list.HOLD,

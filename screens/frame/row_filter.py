@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hsmctl.screens.views.data_screen import DataScreen
+from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.widgets.prompt import FilterLine
 
 

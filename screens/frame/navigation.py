@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
 from hsmctl.screens.state.command_list import CLUSTER, FLEET, HSM, KEY, OPERATION, OVERVIEW, SYNC, TOKENS
-from hsmctl.screens.views.data_screen import DataScreen, screen_of_problem
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.context_session import ShownToken

@@ -10,12 +10,12 @@ from datetime import datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, cast
 
+from hsmctl.screens.frame.session_app import SessionApp
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import COMMON, FILTER, HELP, LINE, NOUNS, OPEN
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.shell_commands import for_shell
-from hsmctl.screens.views.session_app import SessionApp
 from hsmctl.screens.widgets.banner import Banner
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import ROLES, Spans

@@ -28,10 +28,10 @@ from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 from hsmctl.cluster.rules.actions import ClusterAction
 
 if TYPE_CHECKING:
+    from hsmctl.screens.frame.base_screen import BaseScreen
+    from hsmctl.screens.frame.session_app import SessionApp
     from hsmctl.screens.state.context_session import ContextSession
     from hsmctl.screens.state.running_change import RunningChange
-    from hsmctl.screens.views.base_screen import BaseScreen
-    from hsmctl.screens.views.session_app import SessionApp
     from hsmctl.screens.widgets.confirm_window import Status
     from hsmctl.screens.widgets.wait_window import WaitWindow
     from textual.worker import Worker
@@ -189,7 +189,7 @@ class _Review:
         return offer
 
     def _checked(self, make: Callable[[], Plan]) -> tuple[PlanOffer, PlanSecrets]:
-        from hsmctl.screens.views.plan_fixes import plan_fixes
+        from hsmctl.screens.frame.plan_fixes import plan_fixes
 
         connection = self._session.connection
         connection.passwords.forget_refused()

@@ -9,7 +9,7 @@ from hsmctl.screens.state.command import ArgumentKind
 from hsmctl.screens.state.session_group import ALL
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.data_screen import DataScreen
+    from hsmctl.screens.frame.data_screen import DataScreen
 
     from hsmctl.token.rules.key import Key
 
@@ -76,7 +76,7 @@ def argument_values(screen: DataScreen, takes: ArgumentKind) -> Sequence[str]:
 
 def _file_names(screen: DataScreen) -> list[str]:
     """Suggest a name in each format, made of the cluster, the screen and the time."""
-    from hsmctl.screens.views.export import FORMATS, file_name
+    from hsmctl.screens.frame.export import FORMATS, file_name
 
     clusters = [name for name, command in screen.crumbs if command.name == "overview"]
     return [file_name((*clusters, screen.noun), _moment(screen), ending) for ending in FORMATS]

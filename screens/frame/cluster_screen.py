@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from hsmctl.screens.frame import hold
+from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import BACKUPS, OVERVIEW, TABS, TOKENS
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.views import hold
-from hsmctl.screens.views.base_screen import BaseScreen
 from hsmctl.screens.widgets.table import Table
 
 from hsmctl.aws.cluster import Cluster

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from hsmctl.screens.frame.fix import command_title, form_line
+from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from hsmctl.screens.state.command_list import RESUME
 from hsmctl.screens.state.plan_offer import PlanFix
-from hsmctl.screens.views.fix import command_title, form_line
-from hsmctl.screens.views.unavailable_command import read_line, why_refused
 
 from hsmctl.base.command import Command, commands_in, parts_of
 from hsmctl.change.rules.plan import Plan
@@ -17,7 +17,7 @@ from hsmctl.key.rules.change_steps import DISABLE_INSTEAD, KeyAction, key_of_inp
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.data_screen import DataScreen
+    from hsmctl.screens.frame.data_screen import DataScreen
 
 
 def plan_fixes(plans: Iterable[Plan], screen: DataScreen) -> dict[str, PlanFix]:

@@ -14,12 +14,12 @@ import click
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.picks import LISTED, argument_kind
 from hsmctl.screens.forms.registry import layout_for
+from hsmctl.screens.frame.plan_change import CANCELLED, PLAN_SECONDS, changes_allowed, confirm_and_apply, run_covered
+from hsmctl.screens.frame.unavailable_command import is_undeclared
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.typed_settings import TypedSettings
-from hsmctl.screens.views.plan_change import CANCELLED, PLAN_SECONDS, changes_allowed, confirm_and_apply, run_covered
-from hsmctl.screens.views.unavailable_command import is_undeclared
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.result_window import ResultWindow
@@ -31,7 +31,7 @@ from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.loader import config_path
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.base_screen import BaseScreen
+    from hsmctl.screens.frame.base_screen import BaseScreen
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
     from hsmctl.change.rules.plan import Plan

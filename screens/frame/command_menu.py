@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from hsmctl.screens.frame.data_screen import DataScreen
+from hsmctl.screens.frame.unavailable_command import why_unavailable
 from hsmctl.screens.state.command import Offer, UiCommand, keycaps, uses_aws
 from hsmctl.screens.state.command_list import BACKUPS, COMMON, FLEET, LAB, OTHER_SCREENS, TIMELINE
-from hsmctl.screens.views.data_screen import DataScreen
-from hsmctl.screens.views.unavailable_command import why_unavailable
 from hsmctl.screens.widgets.header import KeyLine
 
 

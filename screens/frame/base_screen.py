@@ -9,21 +9,21 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+from hsmctl.screens.frame import table_commands
+from hsmctl.screens.frame.command_menu import CommandMenu
+from hsmctl.screens.frame.command_prompt import CommandPrompt
+from hsmctl.screens.frame.command_runner import CommandRunner, HandedOver
+from hsmctl.screens.frame.data_screen import DataScreen, Description
+from hsmctl.screens.frame.handover import Handover
+from hsmctl.screens.frame.navigation import Navigation
+from hsmctl.screens.frame.reloader import Reloader
+from hsmctl.screens.frame.row_filter import RowFilter
+from hsmctl.screens.frame.screen_bars import ScreenBars
+from hsmctl.screens.frame.unavailable_command import why_refused
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.command_list import COMMON, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.views import table_commands
-from hsmctl.screens.views.command_menu import CommandMenu
-from hsmctl.screens.views.command_prompt import CommandPrompt
-from hsmctl.screens.views.command_runner import CommandRunner, HandedOver
-from hsmctl.screens.views.data_screen import DataScreen, Description
-from hsmctl.screens.views.handover import Handover
-from hsmctl.screens.views.navigation import Navigation
-from hsmctl.screens.views.reloader import Reloader
-from hsmctl.screens.views.row_filter import RowFilter
-from hsmctl.screens.views.screen_bars import ScreenBars
-from hsmctl.screens.views.unavailable_command import why_refused
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.header import KeyLine
 from hsmctl.screens.widgets.panel import Area
@@ -37,7 +37,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.own_data import OwnData
+    from hsmctl.screens.frame.own_data import OwnData
 
     from hsmctl.app.form_fields import FieldValues, Form
 
@@ -155,7 +155,7 @@ class BaseScreen(DataScreen):
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
         """Return the values that completion offers for an argument."""
-        from hsmctl.screens.views.argument_values import argument_values
+        from hsmctl.screens.frame.argument_values import argument_values
 
         return argument_values(self, takes)
 
@@ -244,7 +244,7 @@ class BaseScreen(DataScreen):
 
     async def action_fix(self) -> None:
         """Open the fix of the selected problem."""
-        from hsmctl.screens.views.fix import fix_action, open_fix
+        from hsmctl.screens.frame.fix import fix_action, open_fix
 
         if action := fix_action(self.selected_fix):
             await open_fix(self, self.runner, action)
@@ -293,7 +293,7 @@ class BaseScreen(DataScreen):
         if not name:
             await self.prompt.open(f"save {self.arguments(ArgumentKind.FILE)[0]}")
             return
-        from hsmctl.screens.views.export import save_view
+        from hsmctl.screens.frame.export import save_view
 
         try:
             path = await save_view(self.app, self.table, name)

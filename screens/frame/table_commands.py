@@ -11,7 +11,7 @@ from hsmctl.screens.widgets.table import SortOrder
 from hsmctl.base.errors import UsageError
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.session_app import SessionApp
+    from hsmctl.screens.frame.session_app import SessionApp
     from hsmctl.screens.widgets.table import Table
 
 

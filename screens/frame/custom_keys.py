@@ -6,8 +6,8 @@ import re
 from collections.abc import Mapping
 from difflib import get_close_matches
 
+from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.command_list import ALL
-from hsmctl.screens.views.registry import commands_by_screen
 
 from hsmctl.base.errors import UsageError
 

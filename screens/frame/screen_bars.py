@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from hsmctl.screens.frame.command_menu import CommandMenu
+from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import (
     ACTIONS,
@@ -24,8 +26,6 @@ from hsmctl.screens.state.command_list import (
     TOKENS,
 )
 from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.views.command_menu import CommandMenu
-from hsmctl.screens.views.data_screen import DataScreen, screen_of_problem
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.header import Header, KeyLine, Part
 from textual.app import ComposeResult

@@ -11,7 +11,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.data_screen import DataScreen
+    from hsmctl.screens.frame.data_screen import DataScreen
 
 Data = TypeVar("Data")
 

@@ -125,7 +125,7 @@ def _succeeds(problem: Problem, earlier: Problem) -> bool:
 
 def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
     """Show the current step of a problem and the keys that deal with it; `opens` means that enter is one of them."""
-    from hsmctl.screens.views.fix import fix_action
+    from hsmctl.screens.frame.fix import fix_action
     from hsmctl.screens.widgets.repair_text import RUNNING
 
     repair = problem.repair

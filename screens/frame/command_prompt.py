@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from hsmctl.screens.frame.command_runner import CommandRunner
+from hsmctl.screens.frame.data_screen import DataScreen
+from hsmctl.screens.frame.unavailable_command import reachable_commands, read_line, why_refused
 from hsmctl.screens.state.command import UiCommand, completions
 from hsmctl.screens.state.command_list import ADD
-from hsmctl.screens.views.command_runner import CommandRunner
-from hsmctl.screens.views.data_screen import DataScreen
-from hsmctl.screens.views.unavailable_command import reachable_commands, read_line, why_refused
 from hsmctl.screens.widgets.prompt import CommandLine
 
 

@@ -39,7 +39,7 @@ _SCREENS = {
 def screen_class(noun: str) -> Any:  # noqa: ANN401 - each screen has a constructor of its own
     """Return the class of a screen."""
     module, name = _SCREENS[noun].split(".")
-    return getattr(import_module(f"{__package__}.{module}"), name)
+    return getattr(import_module(f"hsmctl.screens.views.{module}"), name)
 
 
 @cache

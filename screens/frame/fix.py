@@ -8,12 +8,12 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from hsmctl.screens.frame.unavailable_command import OWN_WAYS, read_line, why_refused
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
-from hsmctl.screens.views.unavailable_command import OWN_WAYS, read_line, why_refused
 from hsmctl.screens.widgets.clipboard import copy_text
 
 from hsmctl.base.command import Blank, Command, begins_with_aws, option_values, parts_of
@@ -21,8 +21,8 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.command_runner import CommandRunner
-    from hsmctl.screens.views.data_screen import DataScreen
+    from hsmctl.screens.frame.command_runner import CommandRunner
+    from hsmctl.screens.frame.data_screen import DataScreen
 
     from hsmctl.aws.cluster import Cluster
 
@@ -125,7 +125,7 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
     if command:
         refusal = why_refused(command, screen)
     if command in (commands.HOLD, commands.RELEASE) and not refusal:
-        from hsmctl.screens.views.hold import ask_to_hold, ask_to_release
+        from hsmctl.screens.frame.hold import ask_to_hold, ask_to_release
 
         if command is commands.HOLD:
             ask_to_hold(screen, arguments)

@@ -1,0 +1,1 @@
+"""What all views share: base screens, navigation, the prompt, the menu, and the running of commands and fixes."""
