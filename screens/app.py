@@ -29,7 +29,7 @@ from hsmctl.screens.state.session_group import (
     open_contexts,
     open_sessions,
 )
-from hsmctl.screens.views.fleet import FleetScreen
+from hsmctl.screens.views.fleet.screen import FleetScreen
 from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
 from textual import on, work
 from textual.app import ScreenStackError
@@ -40,7 +40,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.context_form import ContextCompleted
+    from hsmctl.screens.views.initialization.context_form import ContextCompleted
 
     from hsmctl.aws.cluster import Cluster
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.signals import handle_signals
-from hsmctl.screens.views.first_start_panels import AwsPanel, Chosen, LabPanel, SetupWanted, key_line
+from hsmctl.screens.views.first_start.panels import AwsPanel, Chosen, LabPanel, SetupWanted, key_line
 from hsmctl.screens.widgets.base_app import BaseApp
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
 from hsmctl.screens.widgets.window import TextWindow
@@ -97,7 +97,7 @@ class FirstStartScreen(Screen[None]):
 
     def on_setup_wanted(self, wanted: SetupWanted) -> None:
         """Ask the other questions; a file that cannot be written leads back here."""
-        from hsmctl.screens.views.setup_screen import SetupScreen
+        from hsmctl.screens.views.first_start.setup_screen import SetupScreen
 
         self.app.push_screen(SetupScreen(self._command, wanted), self._setup_ended)
 

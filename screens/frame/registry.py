@@ -9,13 +9,13 @@ from typing import Any
 from hsmctl.screens.state.command import UiCommand
 
 _SCREENS = {
-    "sync": "sync.SyncScreen",
-    "cluster": "cluster.ClusterScreen",
-    "key": "key.KeyScreen",
-    "net": "net.NetScreen",
+    "sync": "sync.screen.SyncScreen",
+    "cluster": "cluster.screen.ClusterScreen",
+    "key": "key.screen.KeyScreen",
+    "net": "net.screen.NetScreen",
     "user": "user.UserScreen",
-    "ceremony": "initialization.InitializationScreen",
-    "timeline": "timeline.TimelineScreen",
+    "ceremony": "initialization.screen.InitializationScreen",
+    "timeline": "timeline.screen.TimelineScreen",
     "clients": "clients.ClientsScreen",
     "token": "tokens.TokensScreen",
     "kms": "kms.KmsScreen",
@@ -27,18 +27,18 @@ _SCREENS = {
     "team": "team.TeamScreen",
     "metrics": "metrics.MetricsScreen",
     "log": "log.LogScreen",
-    "hsm": "hsm.HsmScreen",
+    "hsm": "hsm.screen.HsmScreen",
     "attention": "attention.AttentionScreen",
     "backups": "backups.BackupsScreen",
-    "overview": "overview.OverviewScreen",
-    "fleet": "fleet.FleetScreen",
+    "overview": "overview.screen.OverviewScreen",
+    "fleet": "fleet.screen.FleetScreen",
 }
 """Module and class. A command that several screens have leads to the first of them."""
 
 
 def screen_class(noun: str) -> Any:  # noqa: ANN401 - each screen has a constructor of its own
     """Return the class of a screen."""
-    module, name = _SCREENS[noun].split(".")
+    module, name = _SCREENS[noun].rsplit(".", 1)
     return getattr(import_module(f"hsmctl.screens.views.{module}"), name)
 
 

@@ -11,7 +11,7 @@ from hsmctl.screens.frame.problem_panel import problem_columns, problem_keys, sh
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CHECK, FILTER, FIX, OPEN
 from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.views.fleet_table import fleet_verdict
+from hsmctl.screens.views.fleet.table import fleet_verdict
 from hsmctl.screens.widgets.check_verdict import hsm_tiles
 from hsmctl.screens.widgets.facts import problem_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole

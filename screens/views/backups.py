@@ -18,7 +18,7 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, 
 from hsmctl.screens.state.command_list import FILTER
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.short_names import listed
-from hsmctl.screens.views.initialization import UP
+from hsmctl.screens.views.initialization.screen import UP
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import Detail, heading

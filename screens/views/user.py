@@ -20,8 +20,8 @@ from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import event_mark, event_title
 from hsmctl.screens.state.shared_forms import FAILED_LOGINS, RESET_LOGIN
-from hsmctl.screens.views.cluster_details import change_lines
-from hsmctl.screens.views.recent_events import read_recent_events
+from hsmctl.screens.views.cluster.details import change_lines
+from hsmctl.screens.views.timeline.recent_events import read_recent_events
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading, note_lines

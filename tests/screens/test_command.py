@@ -13,16 +13,16 @@ from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.command_palette import CommandProvider
 from hsmctl.screens.state.command import UiCommand, completions
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, COMMON, COPY, DESCRIBE, NOUNS, SYNC
-from hsmctl.screens.views.cluster import ClusterScreen
-from hsmctl.screens.views.fleet import FleetScreen
-from hsmctl.screens.views.initialization import InitializationScreen
-from hsmctl.screens.views.key import KeyScreen
+from hsmctl.screens.views.cluster.screen import ClusterScreen
+from hsmctl.screens.views.fleet.screen import FleetScreen
+from hsmctl.screens.views.initialization.screen import InitializationScreen
+from hsmctl.screens.views.key.screen import KeyScreen
 from hsmctl.screens.views.lab import LabScreen
 from hsmctl.screens.views.log import LogScreen
-from hsmctl.screens.views.net import NetScreen
+from hsmctl.screens.views.net.screen import NetScreen
 from hsmctl.screens.views.operation import OperationScreen
-from hsmctl.screens.views.sync import SyncScreen
-from hsmctl.screens.views.timeline import TimelineScreen
+from hsmctl.screens.views.sync.screen import SyncScreen
+from hsmctl.screens.views.timeline.screen import TimelineScreen
 from hsmctl.screens.views.user import UserScreen
 from hsmctl.screens.widgets.prompt import CommandLine
 from support.screens.stage import Stage, opened

@@ -13,8 +13,8 @@ import pytest
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.command_list import COMMON, NOUNS
 from hsmctl.screens.views.backups import FORMS as BACKUP_FORMS
-from hsmctl.screens.views.cluster import FORMS
-from hsmctl.screens.views.key import KEYS
+from hsmctl.screens.views.cluster.screen import FORMS
+from hsmctl.screens.views.key.screen import KEYS
 from hsmctl.screens.views.kms import KMS_FORMS
 from hsmctl.screens.widgets.form_window import FormWindow
 from support.screens.random_use import confine

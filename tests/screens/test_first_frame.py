@@ -35,7 +35,7 @@ async def test_the_first_frame_has_the_layout_of_its_size() -> None:
 def test_nothing_of_the_domain_is_read_for_it() -> None:
     code = "import sys, hsmctl.app.root, hsmctl.app.commands.ui, hsmctl.screens.app; print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-    assert "hsmctl.screens.views.fleet" in modules
+    assert "hsmctl.screens.views.fleet.screen" in modules
     assert not [name for name in modules if ".rules" in name or name in ("hsmctl.aws.cluster", "hsmctl.base.fanout")]
 
 

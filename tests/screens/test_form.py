@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.views.key import KEYS
+from hsmctl.screens.views.key.screen import KEYS
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.field_controls import Choice
 from hsmctl.screens.widgets.form_window import FormWindow

@@ -10,7 +10,7 @@ import pytest
 from hsmctl.screens.frame.plan_change import _show_result, confirm_and_apply, cover_and_run
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.known_facts import KnownFacts
-from hsmctl.screens.views.initialization_steps import count_line
+from hsmctl.screens.views.initialization.steps import count_line
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.screens.stage import Stage, opened, staged
 from support.world import CLUSTER, NOW, World, customer_ca, lab_context, three_hsms

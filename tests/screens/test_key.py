@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from hsmctl.screens.state.key_rows import CliListing, key_rows, list_keys
 from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.views.key_details import key_lines
+from hsmctl.screens.views.key.details import key_lines
 from support.screens.stage import opened
 from support.world import CLUSTER, HSMS, NOW, World, aes, made_keys, three_hsms
 from textual.events import Paste

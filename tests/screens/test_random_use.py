@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from hsmctl.screens.views.context_form import ContextCompleted
+from hsmctl.screens.views.initialization.context_form import ContextCompleted
 from hsmctl.screens.widgets.key_queue import _wait_until_handled
 from hsmctl.screens.widgets.wait_window import WaitWindow
 from hsmctl.screens.widgets.window import Window

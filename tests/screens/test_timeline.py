@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.state.events import event_mark, event_title, read_events
-from hsmctl.screens.views.recent_events import event_lines, read_recent_actions
-from hsmctl.screens.views.timeline import parse_time
+from hsmctl.screens.views.timeline.recent_events import event_lines, read_recent_actions
+from hsmctl.screens.views.timeline.screen import parse_time
 from support.screens.stage import opened, staged
 from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, NOW, World, three_hsms

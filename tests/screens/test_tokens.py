@@ -11,7 +11,7 @@ from hsmctl.screens.frame.base_screen import token_values
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.token_reader import TokenReader
 from hsmctl.screens.state.token_steps import token_steps
-from hsmctl.screens.views.key import KEYS
+from hsmctl.screens.views.key.screen import KEYS
 from support.screens.stage import NEVER, opened, staged
 from support.world import CLUSTER, World, aes, aws_context
 

@@ -30,8 +30,8 @@ from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
 from hsmctl.screens.state.reachability import Reachability
 from hsmctl.screens.state.read_network import read_paths
 from hsmctl.screens.state.short_names import state_word
-from hsmctl.screens.views.hsm_details import client_lines, health_lines, hsm_description, hsm_findings, peer_lines
-from hsmctl.screens.views.timeline import EVENT_COLUMNS, TimelineRow, event_details, parse_time
+from hsmctl.screens.views.hsm.details import client_lines, health_lines, hsm_description, hsm_findings, peer_lines
+from hsmctl.screens.views.timeline.screen import EVENT_COLUMNS, TimelineRow, event_details, parse_time
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, note_lines
 from hsmctl.screens.widgets.facts import hsm_facts, section

@@ -31,7 +31,7 @@ from hsmctl.screens.state.key_rows import (
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.shared_forms import MECHANISMS, TEST_TOKEN
 from hsmctl.screens.state.sync_check import CheckOptions
-from hsmctl.screens.views.key_details import key_lines, lint_fix
+from hsmctl.screens.views.key.details import key_lines, lint_fix
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, apart
 from hsmctl.screens.widgets.facts import marked, section

@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.state.background_threads import start, wait_for
-from hsmctl.screens.views.first_start_panels import SetupWanted, key_line
+from hsmctl.screens.views.first_start.panels import SetupWanted, key_line
 from hsmctl.screens.widgets.column import wrap_text
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import ROLES, SPACE, Spans, TextRole, sign

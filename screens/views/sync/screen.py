@@ -25,8 +25,10 @@ from hsmctl.screens.state.shared_forms import COMPARE
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.state.token_steps import token_steps
-from hsmctl.screens.views import sync_coverage, sync_evidence, sync_matrix
-from hsmctl.screens.views.sync_coverage import Compared
+from hsmctl.screens.views.sync import coverage as sync_coverage
+from hsmctl.screens.views.sync import evidence as sync_evidence
+from hsmctl.screens.views.sync import matrix as sync_matrix
+from hsmctl.screens.views.sync.coverage import Compared
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.check_verdict import check_scope, check_verdict
 from hsmctl.screens.widgets.column import wrap_spans

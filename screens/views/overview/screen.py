@@ -31,9 +31,8 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hsm_figures import figures_by_zone
 from hsmctl.screens.state.mark_rank import is_problem
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED
-from hsmctl.screens.views import recent_events
-from hsmctl.screens.views.hsm_details import hsm_description
-from hsmctl.screens.views.overview_panels import (
+from hsmctl.screens.views.hsm.details import hsm_description
+from hsmctl.screens.views.overview.panels import (
     NOT_READ,
     READING,
     ClientRow,
@@ -44,7 +43,8 @@ from hsmctl.screens.views.overview_panels import (
     key_count_note,
     no_client_lines,
 )
-from hsmctl.screens.views.zone_cards import HsmClicked, ZoneCards
+from hsmctl.screens.views.overview.zone_cards import HsmClicked, ZoneCards
+from hsmctl.screens.views.timeline import recent_events
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, problem_lines

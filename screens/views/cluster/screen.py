@@ -28,8 +28,8 @@ from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.state.shared_forms import RESET_LOGIN
 from hsmctl.screens.state.short_names import state_word, zone_names
-from hsmctl.screens.views.cluster_details import certificate_lines, change_lines
-from hsmctl.screens.views.hsm_details import count_text, hsm_description
+from hsmctl.screens.views.cluster.details import certificate_lines, change_lines
+from hsmctl.screens.views.hsm.details import count_text, hsm_description
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import Detail, heading

@@ -19,8 +19,8 @@ from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.read_network import checked_client, read_paths
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
-from hsmctl.screens.views.net_links import link_lines
-from hsmctl.screens.views.net_path import cause_lines, hop_lines, path_lines, probe_words
+from hsmctl.screens.views.net.links import link_lines
+from hsmctl.screens.views.net.path import cause_lines, hop_lines, path_lines, probe_words
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.column import TableColumn, fit_spans, wrap_spans

@@ -28,7 +28,7 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import read_last_known
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED
-from hsmctl.screens.views import fleet_empty
+from hsmctl.screens.views.fleet import empty as fleet_empty
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap
@@ -163,8 +163,8 @@ class FleetScreen(OverallScreen):
 
     def _show_answers(self, fleet: FleetState) -> None:
         from hsmctl.screens.state.cluster_verdict import STOPPED
-        from hsmctl.screens.views.fleet_panels import FleetPanels
-        from hsmctl.screens.views.fleet_table import fleet_columns, fleet_verdict, worst_first
+        from hsmctl.screens.views.fleet.panels import FleetPanels
+        from hsmctl.screens.views.fleet.table import fleet_columns, fleet_verdict, worst_first
 
         problems = self._sessions.problems
         now = self.session.connection.clock.now()

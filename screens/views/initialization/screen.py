@@ -28,8 +28,8 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.views.context_form import ask_for_context
-from hsmctl.screens.views.initialization_steps import TEXTS, TO_DO, count_line, exposure_lines, step_lines, summary
+from hsmctl.screens.views.initialization.context_form import ask_for_context
+from hsmctl.screens.views.initialization.steps import TEXTS, TO_DO, count_line, exposure_lines, step_lines, summary
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading

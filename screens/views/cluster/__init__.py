@@ -1,0 +1,1 @@
+"""The HSMs tab, which lists the HSMs of a cluster."""

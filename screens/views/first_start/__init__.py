@@ -1,0 +1,1 @@
+"""What the first start shows and asks."""

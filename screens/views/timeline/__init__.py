@@ -1,0 +1,1 @@
+"""The Events tab, and the recent events that other views show."""
