@@ -7,7 +7,6 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
-from hsmctl.access.passwords import Passwords
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.rules.operation import Operation
@@ -19,6 +18,7 @@ from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess, Approval, SigningKey
 from hsmctl.host.rules.quorum import QuorumTopic, approvers
 from hsmctl.host.rules.user import Role
+from hsmctl.password.passwords import Passwords
 from hsmctl.token.login import Login
 
 if TYPE_CHECKING:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import CertificatePaths, ClientSetups
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Ok
@@ -22,7 +23,6 @@ from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
-from hsmctl.cluster.cluster_section import own_section
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.admission import InboundRule, depends_on, is_admitted, is_for
 from hsmctl.connection import Service

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.key_packages import KeyPackages
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionValue
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Outcome
@@ -29,7 +30,6 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
-from hsmctl.cluster.cluster_section import own_section
 from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
 from hsmctl.cluster.rules.client_addresses import refusal
 from hsmctl.cluster.rules.client_ownership import Ownership, ownership

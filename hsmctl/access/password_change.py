@@ -10,22 +10,9 @@ from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import Admins
-from hsmctl.access.io.password_storage import PasswordStorage
-from hsmctl.access.password_rotation import (
-    FINGERPRINT,
-    KEPT_IN,
-    PasswordRotation,
-    allowed_suffix,
-    dated_suffix,
-    fingerprint,
-    has_password,
-    holds,
-    is_filled,
-)
-from hsmctl.access.password_sharing import PasswordSharing
-from hsmctl.access.passwords import FROM_CONTEXT, Passwords, place_uses
 from hsmctl.access.user_inputs import RoleInputs
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, PinRefused, UsageError
 from hsmctl.base.polling import Wait
@@ -38,12 +25,25 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
-from hsmctl.cluster.cluster_section import own_section
-from hsmctl.cluster.replaced_passwords import OldPassword, ReplacedPasswords, source_text
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import HsmUser, Role
+from hsmctl.password.history import OldPassword, ReplacedPasswords, source_text
+from hsmctl.password.io.storage import PasswordStorage
+from hsmctl.password.passwords import FROM_CONTEXT, Passwords, place_uses
+from hsmctl.password.places import PasswordPlaces
+from hsmctl.password.rotation import (
+    FINGERPRINT,
+    KEPT_IN,
+    PasswordRotation,
+    allowed_suffix,
+    dated_suffix,
+    fingerprint,
+    has_password,
+    holds,
+    is_filled,
+)
 from hsmctl.token.login import Login
 
 _logger = logging.getLogger(__name__)
@@ -182,7 +182,7 @@ class PasswordChanges(Service):
     ) -> PasswordPlan:
         """Replace the password in a place, which keeps the old one until the HSMs have the new one."""
         rotation = self.use(PasswordRotation)
-        sharing = self.use(PasswordSharing)
+        sharing = self.use(PasswordPlaces)
         storage = self.use(Passwords).storage(place, user.name)
         pending = storage.pending()
         suffix = rotation.copy_suffix(storage)
@@ -323,7 +323,7 @@ class PasswordChanges(Service):
         user = RoleInputs.of(step.inputs)
         if user.rotate:
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
-            self.use(PasswordSharing).sole_use(cluster, user.name, user.sink).check()
+            self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink).check()
 
     def _is_accepted(self, access: AdminAccess, login: Login, role: Role) -> bool:
         if self.connection.breaker.has_refused(access.cluster_id, login):
@@ -414,7 +414,7 @@ class PasswordChanges(Service):
         if KEPT_IN not in earlier_results and not is_replaced:
             # Earlier versions did not always plan a copy.
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
-            if has_password(storage) or self.use(PasswordSharing).needs_copy(cluster, user.name, user.role, user.sink):
+            if has_password(storage) or self.use(PasswordPlaces).needs_copy(cluster, user.name, user.role, user.sink):
                 results = yield from self._keep(step, earlier_results)
         yield from self.use(PasswordRotation).promote(storage, password)
         return results

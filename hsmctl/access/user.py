@@ -15,8 +15,6 @@ from functools import partial
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import Act, AdminPlans, Admins
 from hsmctl.access.password_change import PasswordChanges, log_out_advice, setting_uses
-from hsmctl.access.password_sharing import PasswordSharing
-from hsmctl.access.passwords import Passwords
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, MfaInputs, RoleInputs, UserInputs
 from hsmctl.access.user_keys import add_key_checks
 from hsmctl.access.user_settings import UserSettings
@@ -45,6 +43,8 @@ from hsmctl.host.rules.user import (
     check_name,
     find,
 )
+from hsmctl.password.passwords import Passwords
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import Finding
 from hsmctl.sync.evidence_check import EvidenceChecks
@@ -174,13 +174,13 @@ class UserAccounts(AdminPlans):
                 else Command("user repair", name, cluster=SAME_CLUSTER)
             )
             raise Conflict(f"user {name} exists", f"role {user.role}, coverage {user.coverage}", fix)
-        self.use(PasswordSharing).check_sink(cluster, name, sink)
+        self.use(PasswordPlaces).check_sink(cluster, name, sink)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
         steps = (create, _check_step(access, name))
         plan = self._user_plan(cluster, access, f"create user {name}", steps, ChangeEffects(user=name), sink)
         place = self.use(Passwords).place(name, sink, cluster)
-        reuse_warnings = self.use(PasswordSharing).reuse_warnings(cluster, name, place)
+        reuse_warnings = self.use(PasswordPlaces).reuse_warnings(cluster, name, place)
         if role is Role.CRYPTO_USER:
             plan = replace(plan, settings=self.use(UserSettings).after_creation(cluster, name, place))
         return replace(plan, warnings=(*plan.warnings, *reuse_warnings))
@@ -209,7 +209,7 @@ class UserAccounts(AdminPlans):
             Conflict: there is no such user, or HSMs disagree about its role.
         """
         user = self._find(cluster, access, name)
-        self.use(PasswordSharing).check_sink(cluster, user.name, sink)
+        self.use(PasswordPlaces).check_sink(cluster, user.name, sink)
         *setting_steps, check = _password_steps(access, user)
         change = self.use(PasswordChanges).plan(cluster, access, user, tuple(setting_steps), sink)
         title = f"change the password of {user.name}"

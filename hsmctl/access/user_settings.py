@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster_section import section_if_needed
 from hsmctl.base.settings.hints import config_unset, password_key
 from hsmctl.change.rules.new_settings import NewSettings
-from hsmctl.cluster.cluster_section import section_if_needed
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import KMS_USER
+from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 
 
 class UserSettings(Service):

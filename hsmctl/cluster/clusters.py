@@ -21,7 +21,6 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
-from hsmctl.cluster.replaced_passwords import ReplacedPasswords
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.cluster_steps import (
@@ -40,6 +39,7 @@ from hsmctl.cluster.rules.hsm_steps import check_created
 from hsmctl.cluster.rules.safety_checks import MIGRATION_LIMIT, existing_hsms, has_keys, supports_type
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
+from hsmctl.password.history import ReplacedPasswords
 
 _MIGRATION_TIME_PER_HSM = timedelta(minutes=30)
 """How long the migration takes for each HSM (user guide, hsm1-to-hsm2-migration)."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.command import Command, joined
 from hsmctl.base.settings import Context
-from hsmctl.cluster.cluster_section import new_section
 
 
 def further_users(context: Context) -> list[str]:

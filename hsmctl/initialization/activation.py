@@ -11,8 +11,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from hsmctl.access.io.password_storage import PasswordStorage
-from hsmctl.access.passwords import Passwords, new_password, place_uses
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
@@ -39,6 +37,8 @@ from hsmctl.initialization.rules.activation_steps import (
 )
 from hsmctl.initialization.rules.up_steps import has_addresses
 from hsmctl.initialization.up_hosts import UpHosts
+from hsmctl.password.io.storage import PasswordStorage
+from hsmctl.password.passwords import Passwords, new_password, place_uses
 from hsmctl.state.rules.initialization import ANCHOR
 
 _DIGEST_KEY = b"hsmctl activation"

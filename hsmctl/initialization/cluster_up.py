@@ -8,10 +8,9 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
-from hsmctl.access.password_sharing import PasswordSharing
-from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Certificates, Cluster, ClusterState, HsmState, called, is_id
+from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
@@ -24,7 +23,6 @@ from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.plan import Plan, Precondition, Step
-from hsmctl.cluster.cluster_section import new_section
 from hsmctl.cluster.clusters import AFTER_RESTORE, Clusters
 from hsmctl.cluster.hsms import DOCUMENTED_MOST, Hsms
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
@@ -62,6 +60,8 @@ from hsmctl.initialization.rules.up_steps import (
     up_steps,
 )
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, ChosenHosts, UpHost, UpHosts, ca_file_checks, change_checks
+from hsmctl.password.passwords import FROM_CONTEXT, Passwords
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.rules.initialization import ANCHOR
 
 _NETWORK_SECONDS = 60.0
@@ -558,7 +558,7 @@ class ClusterUp(Service):
             if absent := absent_users(context, [user.name for user in users]):
                 yield absent_users_warning(context, cluster, absent)
         for user in users:
-            yield from self.use(PasswordSharing).reuse_warnings(cluster, user.name, user.sink)
+            yield from self.use(PasswordPlaces).reuse_warnings(cluster, user.name, user.sink)
         hsm_count = len(existing_hsms(cluster))
         if request.hsms < hsm_count:
             command = Command("cluster scale", cluster=cluster.cluster_id, options={"--to": str(request.hsms)})

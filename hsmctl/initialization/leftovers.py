@@ -6,7 +6,6 @@ import shlex
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
 from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import translated
@@ -25,6 +24,7 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.initialization.rules.host_use import last_owners, other_clusters, other_use
 from hsmctl.initialization.rules.up_steps import planned_cluster
+from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 
 _HOST_SECONDS = 20.0
 _GONE_BACKUPS = (BackupState.DELETED, BackupState.PENDING_DELETION)

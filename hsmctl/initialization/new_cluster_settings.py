@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster_section import new_section, own_section
 from hsmctl.base.secret import Source
 from hsmctl.base.settings.clusters import is_template
 from hsmctl.base.settings.entries import ClusterEntry
@@ -13,8 +13,8 @@ from hsmctl.base.settings.hints import ClusterSection, password_key
 from hsmctl.base.settings.typed import typed_source
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.uses import is_lasting
-from hsmctl.cluster.cluster_section import new_section, own_section
 from hsmctl.connection import Service
+from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 
 
 class NewClusterSettings(Service):

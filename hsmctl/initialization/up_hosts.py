@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.command import Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
@@ -15,7 +16,6 @@ from hsmctl.base.settings.hints import HOST, NAME, set_client
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.cluster.cluster_section import new_section
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from hsmctl.access.admins import Admins
 from hsmctl.access.client_setup import ClientSetups, install_ca_step
-from hsmctl.access.passwords import Passwords, place_uses
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
@@ -42,6 +41,7 @@ from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, left_out_warning
 from hsmctl.initialization.up_resumption import UpResumption, switch_reason
+from hsmctl.password.passwords import Passwords, place_uses
 from hsmctl.state.rules.initialization import ANCHOR
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel

@@ -14,10 +14,6 @@ from datetime import timedelta
 from functools import partial
 
 from hsmctl.access.admins import Act, Admins
-from hsmctl.access.io.password_storage import PasswordStorage
-from hsmctl.access.password_rotation import PasswordRotation, is_filled
-from hsmctl.access.password_sharing import PasswordSharing
-from hsmctl.access.passwords import FROM_CONTEXT, Passwords, new_password
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.command import Blank, Command, waive
@@ -64,6 +60,10 @@ from hsmctl.kms.rules.store import (
     store_command,
 )
 from hsmctl.kms.store_checks import StoreChecks
+from hsmctl.password.io.storage import PasswordStorage
+from hsmctl.password.passwords import FROM_CONTEXT, Passwords, new_password
+from hsmctl.password.places import PasswordPlaces
+from hsmctl.password.rotation import PasswordRotation, is_filled
 
 _LIMIT = timedelta(minutes=30)
 """How long to wait for a state; AWS says that connecting takes up to 20 minutes."""
@@ -146,7 +146,7 @@ class KeyStores(Service):
         if typed:
             return plan
         place = self.use(Passwords).place(KMS_USER, "", cluster)
-        reused = self.use(PasswordSharing).reuse_warnings(cluster, KMS_USER, place)
+        reused = self.use(PasswordPlaces).reuse_warnings(cluster, KMS_USER, place)
         return replace(plan, warnings=(*plan.warnings, *reused))
 
     def connect(self, store: KeyStore, host: str | None) -> Plan:
@@ -189,7 +189,7 @@ class KeyStores(Service):
         safety = (*self._no_outage(store), *(self._can_move(store, to) if to else ()))
         warnings = list(_repair_warnings(code, to))
         if renewed:
-            safety += (self.use(PasswordSharing).sole_use(cluster, KMS_USER, renewed.word),)
+            safety += (self.use(PasswordPlaces).sole_use(cluster, KMS_USER, renewed.word),)
             warnings += renewed.replacement_warnings()
         elif asked and self.use(Passwords).place(KMS_USER, "", cluster) == FROM_CONTEXT:
             warnings.append("hsmctl cannot replace the password in the context's source; put the new one there first")
@@ -406,7 +406,7 @@ class KeyStores(Service):
         if renewed:
             rotation = self.use(PasswordRotation)
             cluster = self.account.cluster(cluster_id)
-            sharing = self.use(PasswordSharing)
+            sharing = self.use(PasswordPlaces)
             sharing.sole_use(cluster, KMS_USER, renewed.word).check()
             if sharing.needs_copy(cluster, KMS_USER, Role.CRYPTO_USER, renewed.word):
                 yield from rotation.keep(renewed, rotation.new_suffix())

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.cluster.replaced_passwords import ReplacedPasswords
 from hsmctl.connection import Service
+from hsmctl.password.history import ReplacedPasswords
 
 
 class LabPasswords(Service):

@@ -20,14 +20,14 @@ from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.change.rules.operation import operations
 from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.cluster.replaced_passwords import ReplacedPasswords
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
-from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.serving import NotServed, SkippedHost
 from hsmctl.host.rules.user import Role
+from hsmctl.password.history import ReplacedPasswords
+from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Sighting

@@ -14,8 +14,6 @@ from support.aws.memory_secrets import MemorySecrets
 from support.command_run import Ran, hsmctl
 from support.host.memory_clients import ADMIN_PASSWORD, MemoryConsole, MemoryConsoles, MemorySession
 
-from hsmctl.access.password_sharing import PasswordSharing
-from hsmctl.access.passwords import Passwords
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
@@ -24,9 +22,11 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
 from hsmctl.change.rules.operation import OperationState
-from hsmctl.cluster.password_policy import password_statements
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import Role
+from hsmctl.password.iam_statements import password_statements
+from hsmctl.password.passwords import Passwords
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     CoverageFinding,
     EvidenceKind,
@@ -426,7 +426,7 @@ def test_the_advice_names_the_table_that_each_cluster_has(vault: Vault) -> None:
     tables = {cluster.name: ClusterEntry(), "copy": ClusterEntry()}
     vault.context = replace(vault.context, cluster=tables, clients=(ClientEntry(name="app1"),))
     assert f"config set cluster.{cluster.name}." in vault.change("crypto_user", code=5).err
-    sole_use = vault.connect().use(PasswordSharing).sole_use(cluster, "crypto_user", vault.sink("crypto_user"))
+    sole_use = vault.connect().use(PasswordPlaces).sole_use(cluster, "crypto_user", vault.sink("crypto_user"))
     assert "config set cluster.copy." in sole_use.fix
 
     tables[cluster.name] = ClusterEntry(passwords={"crypto_user": vault.source("own")})
@@ -469,7 +469,7 @@ def test_another_context_that_names_the_place_is_heeded(vault: Vault, monkeypatc
     config.write_text(f'[context.prod]\nclusters = ["{OTHER}"]\nuser = "crypto_user"\npassword = {{ ssm = "/cu" }}\n')
     monkeypatch.setenv("HSMCTL_CONFIG", str(config))
     vault.context = replace(vault.context, kind=ContextKind.AWS, clusters=(world.CLUSTER,))
-    sharing = vault.connect().use(PasswordSharing)
+    sharing = vault.connect().use(PasswordPlaces)
     cluster = vault.plane.held[world.CLUSTER]
     assert sharing.needs_copy(cluster, "crypto_user", Role.CRYPTO_USER, "ssm:/cu")
     assert not sharing.needs_copy(cluster, "crypto_user", Role.CRYPTO_USER, "ssm:/elsewhere")
@@ -489,7 +489,7 @@ def test_only_a_cluster_that_is_seen_to_lack_the_user_is_no_reader(
         vault.plane.held[OTHER] = replace(original, cluster_id=OTHER)
         vault.plane.held[world.CLUSTER] = replace(original, hsms=())
     vault.context.passwords[user] = vault.source(user)
-    sharing = vault.connect().use(PasswordSharing)
+    sharing = vault.connect().use(PasswordPlaces)
     assert sharing.sole_use(vault.plane.held[world.CLUSTER], user, vault.sink(user)).holds is holds
 
 
@@ -510,7 +510,7 @@ def test_a_token_of_another_cluster_is_a_reader(
         name="library", module="/lib/p11.so", cluster=token_cluster, user=token_user, password=vault.source(token_place)
     )
     vault.context = replace(vault.context, tokens=(token,))
-    sharing = vault.connect().use(PasswordSharing)
+    sharing = vault.connect().use(PasswordPlaces)
     assert sharing.sole_use(vault.plane.held[world.CLUSTER], "pay", vault.sink("pay")).holds is holds
 
 

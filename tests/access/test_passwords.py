@@ -16,7 +16,7 @@ from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.aws.secrets import password_in
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Source, SourceKind, parse_source
-from hsmctl.cluster.password_policy import password_statements
+from hsmctl.password.iam_statements import password_statements
 
 ADMIN = Source(SourceKind.SECRETS_MANAGER, ("hsm/admin",))
 

@@ -19,8 +19,6 @@ from support import world
 from support.aws.memory_secrets import MemorySecrets
 from support.command_run import hsmctl
 
-from hsmctl.access.io.password_storage import PasswordKeyring
-from hsmctl.access.passwords import new_password
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.aws.secrets import AwsPassword
@@ -35,7 +33,9 @@ from hsmctl.base.settings.check import problems
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.typed import typed_value
-from hsmctl.cluster.password_policy import password_statements
+from hsmctl.password.iam_statements import password_statements
+from hsmctl.password.io.storage import PasswordKeyring
+from hsmctl.password.passwords import new_password
 from hsmctl.token.io.pin_breaker import FileBreaker
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica

@@ -10,10 +10,10 @@ import pytest
 from support.full_disk import full_disk
 from support.world import CLUSTER, NOW, FakeClock
 
-from hsmctl.access.io.password_storage import PasswordFile
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, explained
 from hsmctl.base.secret import Secret
 from hsmctl.change.storage import Hold
+from hsmctl.password.io.storage import PasswordFile
 from hsmctl.state.io.hold_files import FileHolds
 from hsmctl.state.io.initialization_files import InitializationStore
 from hsmctl.state.io.journal_file import FileJournal

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 from support import world
 
-from hsmctl.access.passwords import Passwords
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.settings.check import problems
 from hsmctl.base.settings.clusters import for_cluster
 from hsmctl.base.settings.loader import folders, read
-from hsmctl.cluster.password_policy import password_statements
+from hsmctl.password.iam_statements import password_statements
+from hsmctl.password.passwords import Passwords
 from hsmctl.token.rules.replica import Replica
 
 ORDERS = "cluster-orders22222"

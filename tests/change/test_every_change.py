@@ -80,8 +80,8 @@ OTHER_READERS = (
     "screens/views/log.py",
     "screens/views/backups.py",
     # No scene comes to them. They read no inputs of steps.
-    "hsmctl/access/password_rotation.py: operations =",
-    "hsmctl/access/password_rotation.py: for operation in",
+    "hsmctl/password/rotation.py: operations =",
+    "hsmctl/password/rotation.py: for operation in",
     "hsmctl/app/completion_names.py",
     "hsmctl/initialization/cluster_up.py",
     "hsmctl/integration/inspection.py",

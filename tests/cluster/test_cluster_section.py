@@ -8,9 +8,9 @@ import pytest
 from support.world import lab_context
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster_section import own_section, unmatched_sections
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.hints import ClusterSection
-from hsmctl.cluster.cluster_section import own_section, unmatched_sections
 
 ORDERS = Cluster(cluster_id="cluster-a", state=ClusterState.ACTIVE, region="eu-central-1", tags={"Name": "orders"})
 COPY = replace(ORDERS, cluster_id="cluster-b")

@@ -17,8 +17,8 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
-from hsmctl.cluster.password_policy import password_statements
 from hsmctl.net.io.aws_operations import OPERATIONS
+from hsmctl.password.iam_statements import password_statements
 
 REPORT = "iam:GenerateCredentialReport"
 """IAM's name for writing a report that only says what is there."""

@@ -12,8 +12,6 @@ from support import world
 from support.cluster.plan_world import opened
 from support.world import CLUSTER
 
-from hsmctl.access.io.password_storage import password_storage
-from hsmctl.access.passwords import PASSWORD_LENGTH, new_password
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
@@ -23,6 +21,8 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Connection
 from hsmctl.initialization.activation import Activations
 from hsmctl.initialization.io.activation import CliActivation
+from hsmctl.password.io.storage import password_storage
+from hsmctl.password.passwords import PASSWORD_LENGTH, new_password
 
 
 class Killed(BaseException):

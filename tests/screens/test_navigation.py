@@ -21,12 +21,12 @@ from support.world import CLUSTER, HSMS, NOW, World, aes
 from support.world_faults import FAULTS, healthy
 from textual.events import Key, MouseScrollDown
 
-from hsmctl.access.passwords import Passwords
 from hsmctl.app.forms import form
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.lab_client.values import LabFault
+from hsmctl.password.passwords import Passwords
 
 
 def burst(stage, text):

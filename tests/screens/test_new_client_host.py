@@ -10,10 +10,10 @@ import pytest
 from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS, TypedSettings
 from support.world import World, lab_context
 
-from hsmctl.access.passwords import Passwords
 from hsmctl.app.form_fields import FormAnswer
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.password.passwords import Passwords
 
 TYPED = {"host": ("app2",), "ssh": ("ec2-user@10.0.0.8",), "source": ("10.0.0.8",), "sudo": ("yes",)}
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 import click
 
 from hsmctl.access.commands.quorum import KEY, client_option
-from hsmctl.access.passwords import SINK_HELP
 from hsmctl.access.user import UserAccounts, Users
 from hsmctl.base.command import Command
 from hsmctl.cli.admin_options import AdminOptions, through
@@ -22,6 +21,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import HsmUser, Role, Trouble, troubles_mark
+from hsmctl.password.passwords import SINK_HELP
 from hsmctl.sync.commands.last_check import other_findings
 from hsmctl.sync.rules.evidence.observed import subjects_seen
 

@@ -19,6 +19,7 @@ import click
 
 from hsmctl import __version__
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode, HsmctlError
@@ -37,7 +38,6 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.cluster.cluster_section import unmatched_sections
 from hsmctl.lab_client.lab import LabRunner
 
 if TYPE_CHECKING:
@@ -303,8 +303,8 @@ def _context(session: Session) -> CheckResult:
 
 def _secrets(session: Session) -> Iterator[CheckResult]:
     """The stored passwords. Those of a cluster that is not activated are yet to be written."""
-    from hsmctl.app.stored_secrets import StoredSecrets
     from hsmctl.aws.errors import IamDenial
+    from hsmctl.password.stored_secrets import StoredSecrets
 
     connection = session.connection
     clusters: Sequence[Cluster] = ()

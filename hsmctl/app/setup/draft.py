@@ -7,13 +7,13 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.app.setup.dialog import Answers, Dialog, Question
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster_section import section_if_needed
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags
 from hsmctl.base.settings.editor import ConfigFile, editing
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.settings.loader import config_path, config_text, settings_for
-from hsmctl.cluster.cluster_section import section_if_needed
 from hsmctl.connection import Connection
 
 

@@ -33,9 +33,9 @@ from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.cluster.password_policy import password_statements, users_of_unknown_role
 from hsmctl.cluster.rules.iam_warnings import policy_warnings
 from hsmctl.host.rules.user import Role
+from hsmctl.password.iam_statements import password_statements, users_of_unknown_role
 
 _logger = logging.getLogger(__name__)
 _USER_LIST_SECONDS = 15.0

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from hsmctl.access.passwords import SINK_HELP
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Rare
@@ -12,6 +11,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.initialization.activation import Activations
+from hsmctl.password.passwords import SINK_HELP
 
 
 @verb(

@@ -8,7 +8,6 @@ from functools import partial
 
 import click
 
-from hsmctl.access.passwords import SINK_HELP
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.marks import Mark
@@ -45,6 +44,7 @@ from hsmctl.initialization.rules.up_steps import NOUN, stages
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT
 from hsmctl.initialization.up_playbook import KEYS_UNCHECKED, NOT_SET_UP, PASSWORDS_REFUSED, USERS_ABSENT
 from hsmctl.initialization.up_resumption import UpResumption, asks_the_same
+from hsmctl.password.passwords import SINK_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 

@@ -13,6 +13,7 @@ from typing import NamedTuple, TypeVar
 
 import click
 
+from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command, parts_of
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
@@ -29,7 +30,6 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.cluster.cluster_section import unmatched_sections
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.connection import Connection
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 import click
 
+from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.fix import Fix
@@ -18,7 +19,6 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, tim
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.cli.view import Check, Level, View
-from hsmctl.cluster.cluster_section import unmatched_sections
 from hsmctl.connection import is_stored
 from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.checks import SyncChecks

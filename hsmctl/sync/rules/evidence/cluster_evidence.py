@@ -22,12 +22,12 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED
-from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser
+from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.sync.rules.key_count import KeyCount, keeps_changing
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedUser
 

@@ -10,11 +10,11 @@ from hsmctl.base.errors import LoginBlocked, PinRefused, SourceBlocked
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.audit_log import missed
 from hsmctl.cluster.rules.client_addresses import address_problems
-from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic, QuorumValues, approvers, disputed, largest
 from hsmctl.host.rules.serving import configure_command
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
+from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,

@@ -13,8 +13,8 @@ from typing import Any
 from hsmctl.base.evidence import Grade
 from hsmctl.base.json_encoding import encoded
 from hsmctl.base.stored_commands import restore_advice, store_advice, stored_commands
-from hsmctl.cluster.rules.stored_password import StoredPassword
 from hsmctl.host.rules.user import Trouble
+from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     Certainty,
     Clue,

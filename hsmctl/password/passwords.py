@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from typing import cast
 
-from hsmctl.access.io.password_storage import PasswordStorage, password_storage
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.secrets import AwsPassword
 from hsmctl.base.errors import Conflict, UsageError, after_change, explained
@@ -25,6 +24,7 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import check_password
+from hsmctl.password.io.storage import PasswordStorage, password_storage
 
 PASSWORD_LENGTH = 24
 """CloudHSM allows 8 to 32 characters; a colon is not possible, because PKCS#11 logins use it as separator."""

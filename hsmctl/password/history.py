@@ -8,14 +8,14 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Backup
+from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationState
-from hsmctl.cluster.cluster_section import own_section
-from hsmctl.cluster.rules.stored_password import LastChange, StoredPassword
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import ADMIN_NAME
+from hsmctl.password.rules.stored_password import LastChange, StoredPassword
 
 _SETTING_ACTIONS = ("create-user", "change-password", "remove-mfa")
 """The steps that set a password, as the journal names them."""

@@ -6,8 +6,8 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 
-from hsmctl.access.passwords import FROM_CONTEXT, Passwords
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import for_cluster
@@ -15,9 +15,9 @@ from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
 from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.cluster.cluster_section import own_section
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
+from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 
 _WITHOUT_USERS = (
     ClusterState.CREATE_IN_PROGRESS,
@@ -28,7 +28,7 @@ _WITHOUT_USERS = (
 _DELETED = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
 
-class PasswordSharing(Service):
+class PasswordPlaces(Service):
     """Finds the clusters whose password is, or may be, in the same place."""
 
     def sole_use(self, cluster: Cluster, user: str, place: str) -> Precondition:

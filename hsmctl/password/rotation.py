@@ -9,13 +9,13 @@ from __future__ import annotations
 import secrets
 from datetime import datetime
 
-from hsmctl.access.io.password_storage import PasswordStorage
-from hsmctl.access.passwords import Passwords, new_password
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import REPLACED_SUFFIX, Secret
 from hsmctl.change.rules.operation import OperationState, StepRecord
 from hsmctl.connection import Service
+from hsmctl.password.io.storage import PasswordStorage
+from hsmctl.password.passwords import Passwords, new_password
 
 FINGERPRINT = "new_password_fingerprint"
 """The result of the step that saves a pending password."""

@@ -1,0 +1,1 @@
+"""Files and keyring entries that hold a password."""

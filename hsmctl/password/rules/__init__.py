@@ -1,0 +1,1 @@
+"""What follows from the place and the history of a password."""
