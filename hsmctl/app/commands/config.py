@@ -183,6 +183,8 @@ class ClusterSettings:
     count_only_users: tuple[str, ...]
     customer_ca: str | None
     clients: tuple[str, ...] | None
+    min_hsms: int | None
+    min_azs: int | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -324,6 +326,8 @@ def _cluster(key: str, entry: ClusterEntry) -> ClusterSettings:
         count_only_users=entry.count_only_users,
         customer_ca=str(entry.customer_ca) if entry.customer_ca else None,
         clients=entry.clients,
+        min_hsms=entry.min_hsms,
+        min_azs=entry.min_azs,
     )
 
 
@@ -432,6 +436,7 @@ EXAMPLE = """\
 # [context.prod.cluster.orders]         # one cluster's own settings, by its Name tag or ID
 # passwords.admin = { secretsmanager = "hsm/orders/admin" }    # also user, password and crypto_users
 # customer_ca = "ordersCA.crt"
+# min_hsms = 1                          # its intended size, with min_azs; 0 if it may be parked
 # clients = ["app1"]
 #            # or for all clusters at once: passwords.admin = { secretsmanager = "hsm/{cluster}/admin" }
 """

@@ -72,6 +72,9 @@ class Context:
     clients: tuple[ClientEntry, ...] = ()
     cluster: Mapping[str, ClusterEntry] = field(default_factory=dict)
     """What single clusters have of their own, by id or Name tag; `Connection.context_of` applies it."""
+    min_hsms: int | None = None
+    """The fewest HSMs that a cluster is meant to have. Like `min_azs`, only its own section can set it."""
+    min_azs: int | None = None
     ssh_config: Path | None = None
     """SSH configuration to use instead of that of the user and the system."""
     deep_allow: tuple[str, ...] = ()

@@ -78,6 +78,8 @@ class ClusterEntry:
     customer_ca: Path | None = None
     clients: tuple[str, ...] | None = None
     """Names of the context's client hosts, in the order in which they are asked."""
+    min_hsms: int | None = None
+    min_azs: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -26,6 +26,7 @@ _EXAMPLES: Mapping[Kind, str] = {
     Kind.FLAG: "true",
     Kind.PORT: NUMBER,
     Kind.SLOT: NUMBER,
+    Kind.HSM_COUNT: NUMBER,
     Kind.PRICE: NUMBER,
     Kind.DATE: Blank("YYYY-MM-DD"),
     Kind.ACCOUNT_ID: NUMBER,

@@ -18,6 +18,7 @@ class Kind(Enum):
     FLAG = auto()
     PORT = auto()
     SLOT = auto()
+    HSM_COUNT = auto()
     PRICE = auto()
     DATE = auto()
     ACCOUNT_ID = auto()
@@ -114,6 +115,8 @@ CLUSTER_KEYS: Keys = {
     "count_only_users": Kind.TEXTS,
     "customer_ca": Kind.PATH,
     "clients": Kind.TEXTS,
+    "min_hsms": Kind.HSM_COUNT,
+    "min_azs": Kind.HSM_COUNT,
 }
 ACCOUNT_KEYS: Keys = {"profile": Kind.TEXT, "role": Kind.TEXT, "external_id": Kind.TEXT}
 WAIVER_KEYS: Keys = {"rule": Kind.TEXT, "reason": Kind.TEXT, "until": Kind.DATE, "about": Kind.TEXT}

@@ -172,6 +172,7 @@ _READERS: Mapping[Kind, Callable[[str], object]] = {
     Kind.FLAG: _flag,
     Kind.PORT: _whole_number,
     Kind.SLOT: _whole_number,
+    Kind.HSM_COUNT: _whole_number,
     Kind.PRICE: _price,
     Kind.DATE: _date,
     Kind.PATH: _path,

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
 
+_MOST_HSMS = 28
 _THIS_MACHINE = "local"
 """The name of the client that is this machine; it has only the paths of its CloudHSM client."""
 
@@ -223,6 +224,12 @@ def _slot(raw: object, what: str, _: Path) -> int:
     return raw
 
 
+def _hsm_count(raw: object, what: str, _: Path) -> int:
+    if isinstance(raw, bool) or not isinstance(raw, int) or not 0 <= raw <= _MOST_HSMS:
+        raise UsageError(what, f"not a number from 0 to {_MOST_HSMS}", _example(what))
+    return raw
+
+
 def _flag(raw: object, what: str, _: Path) -> bool:
     if not isinstance(raw, bool):
         raise UsageError(what, "not true or false", _example(what))
@@ -303,6 +310,7 @@ PARSERS: Mapping[Kind, _Parser] = {
     Kind.FLAG: _flag,
     Kind.PORT: _port,
     Kind.SLOT: _slot,
+    Kind.HSM_COUNT: _hsm_count,
     Kind.PRICE: _price,
     Kind.DATE: _date,
     Kind.ACCOUNT_ID: _account,
