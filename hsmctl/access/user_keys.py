@@ -10,10 +10,10 @@ from dataclasses import replace
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.text_format import counted, some
 from hsmctl.change.rules.plan import Plan, Precondition
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 
 
-def add_key_checks(plan: Plan, user: str, listing: KeyListing) -> Plan:
+def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing) -> Plan:
     """The plan with what is known about the keys that the user owns, and those that are shared with it."""
     scope = listing.scope
     owned = [key.label or key.reference for key in listing.keys if user in key.owners and key.token]

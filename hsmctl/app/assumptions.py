@@ -40,7 +40,7 @@ from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import ObjectClass
@@ -82,7 +82,7 @@ class Assumptions:
         self._end = self._clock.monotonic() + seconds
         self._hsms = [hsm.hsm_id for hsm in cluster.active_hsms]
         self._host = ""
-        self._listing: KeyListing | None = None
+        self._listing: ClusterKeyListing | None = None
         self._certificates: int | None = None
         self._library: TokenFacts | None = None
         self._login_failed = False

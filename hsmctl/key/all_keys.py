@@ -28,7 +28,7 @@ from hsmctl.key.rules.sharing import Reports, reported_identity, reports_of
 from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_count import KeyCount
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
@@ -85,7 +85,7 @@ class AllKeyListings(Service):
 
     def _without_token(self, replica: Replica, error: HsmctlError, deadline: float, *, may_prompt: bool) -> AllKeys:
         """The keys that cloudhsm-cli lists alone; raises the token's `error` if it lists nobody's."""
-        reported = KeyListing()
+        reported = ClusterKeyListing()
         with suppress(HsmctlError):
             reported = self._reported(replica, deadline, may_prompt=may_prompt, has_login=False)
         if not reported.listed_by:
@@ -100,7 +100,7 @@ class AllKeyListings(Service):
             token_failure=error.why,
         )
 
-    def _reported(self, replica: Replica, deadline: float, *, may_prompt: bool, has_login: bool) -> KeyListing:
+    def _reported(self, replica: Replica, deadline: float, *, may_prompt: bool, has_login: bool) -> ClusterKeyListing:
         """The listing of cloudhsm-cli; the token's own user is first if it `has_login`."""
         if not self.connection.host_names(replica.cluster_id):
             raise Conflict("no client host", "only cloudhsm-cli lists users, sharing and quorum values", ADD_CLIENT)
@@ -134,7 +134,7 @@ def visible_keys(listing: Listing, counted_keys: int | None = None) -> AllKeys:
     return AllKeys(replica=listing.replica, inventory=inventory, scope=scope)
 
 
-def with_reported_keys(listing: Listing, reported: KeyListing) -> AllKeys:
+def with_reported_keys(listing: Listing, reported: ClusterKeyListing) -> AllKeys:
     """The keys of a token's own user with their owners, and those that cloudhsm-cli has listed as other users."""
     inventory = listing.inventory
     user = inventory.user.lower()
@@ -152,7 +152,7 @@ def with_reported_keys(listing: Listing, reported: KeyListing) -> AllKeys:
     return AllKeys(replica=listing.replica, inventory=joined, scope=scope, reports=reports)
 
 
-def _joined(own_keys: Sequence[Key], user: str, reported: KeyListing) -> tuple[Key, ...]:
+def _joined(own_keys: Sequence[Key], user: str, reported: ClusterKeyListing) -> tuple[Key, ...]:
     """The objects that `user` has listed on the token with their owners, and the reported keys that it does not see."""
     own_identities = {key.identity for key in own_keys}
     seen_reports = []

@@ -16,7 +16,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.key.all_keys import as_listed
 from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import UnlistedReason
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import text
@@ -77,7 +77,7 @@ class KeyOwners(Service):
         with self.connection.console.open(cluster_id) as console:
             return tuple(user.name for user in console.users() if user.may_own_keys)
 
-    def _listed(self, cluster_id: str, login: Login, name: KeyName, deadline: float) -> KeyListing:
+    def _listed(self, cluster_id: str, login: Login, name: KeyName, deadline: float) -> ClusterKeyListing:
         listings = self.use(KeyListings)
         with self.connection.console.open(cluster_id) as console:
             logins = listings.logins(cluster_id, console.users(), first=login)

@@ -13,7 +13,7 @@ from hsmctl.base.text_format import printable, some
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.token.rules.key import ObjectClass
 
 _SEARCH_SECONDS = 15.0
@@ -59,7 +59,7 @@ class SharedLabels(Service):
         warnings = (_not_checked(other.user, wanted[other.user], other.why, other.fix) for other in unlisted)
         return LabelClashes(tuple(failures), tuple(warnings))
 
-    def _listed(self, cluster_id: str, wanted: Mapping[str, Collection[str]], deadline: float) -> KeyListing:
+    def _listed(self, cluster_id: str, wanted: Mapping[str, Collection[str]], deadline: float) -> ClusterKeyListing:
         labels = {label for of_user in wanted.values() for label in of_user}
         having = None
         if len(labels) == 1:

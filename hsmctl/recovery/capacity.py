@@ -28,7 +28,7 @@ from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.sync.rules.evidence.observed import count_keys
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 _NOW = timedelta(minutes=15)
@@ -94,7 +94,7 @@ class Capacities(Service):
             return bound
         memory = self.use(EvidenceChecks).recall(cluster)
         looks = [look for look in memory.observations if self.clock.now() - look.at <= RECENT]
-        listing = KeyListing()
+        listing = ClusterKeyListing()
         if self.connection.host_names(cluster):
             listing = self.use(KeyListings).list(cluster)
         if listing.listed_by:

@@ -32,7 +32,6 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Sighting
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
-from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -49,7 +48,7 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.evidence.key_ages import key_ages, listed_at, listing_details
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
 from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
@@ -409,9 +408,8 @@ class EvidenceChecks(Service):
         listings = self.use(KeyListings)
         listing = listings.through(console, logins, deadline=listing_deadline, after_listing=read_enforcement)
         evidence = replace(_with_listing(evidence, listing), enforcement=enforcement)
-        excused = {*absent_users, *required_users(self.connection.context_of(evidence.cluster_id)).accepted}
-        for user, error in listing.errors.items():
-            if user in excused:
+        for user, error in listing.unaccepted_errors.items():
+            if user in absent_users:
                 continue
             if isinstance(error, Denied) or user in logins.left_out.errors:
                 evidence = self._denied(evidence, user, error)
@@ -504,7 +502,7 @@ def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) 
         return _failed(evidence, EvidenceLevel.HOST, error)
 
 
-def _with_listing(evidence: ClusterEvidence, listing: KeyListing) -> ClusterEvidence:
+def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> ClusterEvidence:
     evidence = replace(evidence, unlisted=listing.unlisted)
     if not listing.listed_by:
         return evidence

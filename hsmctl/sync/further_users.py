@@ -11,9 +11,8 @@ from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fanout import FanOut, within
 from hsmctl.connection import Connection
-from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.replicas.user_keys import key_count, without_users
 from hsmctl.sync.rules.required_keys import user_failures
@@ -88,25 +87,23 @@ class FurtherUsers:
     def failures(self) -> tuple[str, ...]:
         """Why users could not list their keys, apart from those whose keys need not be listed."""
         sentences = []
-        for cluster_id, logins in list(self._logins.items()):
-            sentences += user_failures(logins.left_out, required_users(self._connection.context_of(cluster_id)))
+        for logins in list(self._logins.values()):
+            sentences += user_failures(logins.left_out)
         return tuple(sentences)
 
     def _key_scope(self, cluster_id: str, inventories: Sequence[tuple[Replica, Inventory]]) -> KeyScope:
         listed_keys = max(key_count(replica, inventory) for replica, inventory in inventories)
         listed_by = list(dict.fromkeys(user for _, inventory in inventories for user in inventory.users))
-        logins = self._logins.get(cluster_id, ListingLogins((), KeyListing()))
+        logins = self._logins.get(cluster_id, ListingLogins((), ClusterKeyListing()))
         totals = [inventory.total for _, inventory in inventories if inventory.total is not None]
         counted_keys = max(totals, default=logins.left_out.count.beside(listed_keys))
         if cluster_id not in self._has_user_list:
             return KeyScope.of(listed_keys, listed_by, None, counted_keys)
         why = "another side of the comparison did not list this user's keys"
-        unlisted = {
-            user: UnlistedUser(user=user, reason=UnlistedReason.NOT_ASKED, why=why)
-            for user in (login.user.lower() for login in logins.logins)
-        }
-        unlisted |= {other.user: other for other in logins.left_out.unlisted}
-        others = [other for other in unlisted.values() if other.user not in listed_by]
+        left_out = logins.left_out
+        for user in {login.user.lower() for login in logins.logins} - {other.user for other in left_out.unlisted}:
+            left_out = left_out.with_unlisted(UnlistedUser(user=user, reason=UnlistedReason.NOT_ASKED, why=why))
+        others = [other for other in left_out.unlisted if other.user not in listed_by]
         if not others and max(totals, default=0) > listed_keys:  # an HSM's own total is never outdated
             return KeyScope.of(listed_keys, listed_by, None, counted_keys)
         return KeyScope.of(listed_keys, listed_by, others, counted_keys)
@@ -155,7 +152,7 @@ class FurtherUsers:
     def _read_named(self, cluster_id: str) -> ListingLogins:
         """The logins of the further users that a cluster's settings name."""
         logins = []
-        left_out = KeyListing()
+        left_out = self._listings.empty_listing(cluster_id)
         for user in self._named_others(cluster_id) if self._reads_others else ():
             try:
                 logins.append(self._connection.user_login(cluster_id, user))

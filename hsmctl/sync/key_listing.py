@@ -23,10 +23,11 @@ from hsmctl.cluster.rules.count_gaps import latest, recent
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
+from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.sync.rules.key_count import KeyCount, keeps_changing
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.second_listing import listed_again
 from hsmctl.token.login import Login
@@ -58,7 +59,7 @@ class ListingLogins:
     """The crypto users that are to list a cluster's keys."""
 
     logins: tuple[Login, ...]
-    left_out: KeyListing
+    left_out: ClusterKeyListing
     """A listing without keys, which says why the other crypto users have no login."""
 
 
@@ -74,7 +75,7 @@ class KeyListings(Service):
         deadline: float | None = None,
         first: Login | None = None,
         only: Collection[str] | None = None,
-    ) -> KeyListing:
+    ) -> ClusterKeyListing:
         """List the keys through a client host, and compare their number with AWS's count; see `logins`.
 
         Raises:
@@ -105,12 +106,12 @@ class KeyListings(Service):
         owners = [user.name for user in users if user.may_own_keys]
         given = {first.user.lower(): first} if first else {}
         logins = []
-        left_out = KeyListing()
+        left_out = self.empty_listing(cluster_id)
         for name in dict.fromkeys((*given, *named, *owners)):
             skipped = self._skipped(cluster_id, name, is_named=name in named, may_prompt=may_prompt, only=only)
             if skipped and name not in given:
                 if name in owners:
-                    left_out = replace(left_out, unlisted=(*left_out.unlisted, skipped))
+                    left_out = left_out.with_unlisted(skipped)
                 continue
             try:
                 check_may_log_in(find(users, name), Role.CRYPTO_USER)
@@ -127,6 +128,10 @@ class KeyListings(Service):
             except HsmctlError as error:
                 left_out = left_out.with_error(name, error, UnlistedReason.UNREADABLE_PASSWORD)
         return ListingLogins(tuple(logins), left_out)
+
+    def empty_listing(self, cluster_id: str) -> ClusterKeyListing:
+        """The start of a cluster's listing, which knows whose keys its settings do not need."""
+        return ClusterKeyListing(accepted_users=required_users(self.connection.context_of(cluster_id)).accepted)
 
     def ask_passwords(self, cluster_id: str) -> None:
         """Ask for the passwords that are not stored, before a time limit starts; a listing reports what fails."""
@@ -147,7 +152,7 @@ class KeyListings(Service):
         deadline: float | None = None,
         after_listing: Callable[[CliSession], None] | None = None,
         having: Mapping[str, str] | None = None,
-    ) -> KeyListing:
+    ) -> ClusterKeyListing:
         """List the keys on an open console, without AWS's count. `after_listing` reads more in each user's session.
 
         Several users list at the same time. At the `deadline`, a monotonic time, the keys of those that have finished

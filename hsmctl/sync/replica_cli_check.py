@@ -24,14 +24,13 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Memory
-from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.key_ages import key_ages
 from hsmctl.sync.rules.evidence.key_events import logged_keys
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.replicas.comparison import Report, compare, with_key_scopes
 from hsmctl.sync.rules.replicas.comparison_findings import ListedKey, ListedKeys
 from hsmctl.sync.rules.replicas.confirmation import differing_replicas
@@ -71,7 +70,7 @@ class ReplicaCliChecks(Service):
         )
         checks = self.use(ReplicaChecks)
         report = replace(checks.with_new_keys(report, memory, made_at), scope=report.scope)
-        failures = user_failures(listing, required_users(self.connection.context_of(cluster)))
+        failures = user_failures(listing)
         report = with_key_scopes(report, {cluster.cluster_id: listing.scope}, failures)
         degraded = [hsm for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED and not hsm.creation_failed]
         return checks.with_observation(report, memory, listed, report.scope.users, deadline, every_hsm=not degraded)
@@ -93,7 +92,7 @@ class ReplicaCliChecks(Service):
 
     def _read(
         self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool
-    ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, KeyListing]:
+    ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, ClusterKeyListing]:
         """The comparison, when those missing keys were made that are new, the keys of each row, and whose they are."""
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
         with self.connection.console.open(cluster.cluster_id, host) as console:

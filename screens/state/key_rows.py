@@ -39,7 +39,7 @@ from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
@@ -107,7 +107,7 @@ NOT_COMPARED = KeySync(Mark.REPORTED, "no findings", "")
 class CliListing(NamedTuple):
     """What cloudhsm-cli reports of the keys of all crypto users."""
 
-    listing: KeyListing
+    listing: ClusterKeyListing
     connected: int
     """To how many HSMs its host was connected."""
 

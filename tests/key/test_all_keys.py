@@ -151,3 +151,47 @@ def test_coverage_is_said_once_and_without_advice_about_count_only_users(world, 
     ran = hsmctl(world, *line.split(), context=context, folder=tmp_path)
     assert (ran.out + ran.err).count("Covers 2 of 4 keys") == 1
     assert ("passwords." in ran.err or "--all-users" in ran.err) is not bool(count_only_users)
+
+
+READERS = [
+    "key lint --rule KY-01",
+    "key lint --rule KY-01 -o nagios",
+    "posture check --rule KY-01",
+    "posture check --rule AV-03",
+    "key inventory -o csv",
+    "key list --all-users",
+    "key list --all-users -o name",
+    "sync check --require-keys",
+]
+
+
+@pytest.mark.parametrize("line", READERS)
+@pytest.mark.parametrize("owner", ["kmsuser", "payments"])
+def test_every_reader_accepts_the_same_users_and_names_them(world, tmp_path, line, owner):
+    hold_keys(world, OWN, SHARED, SAME_LABEL, owned_key(4, "cards", owner))
+    context = context_with_passwords(tmp_path, "billing", count_only_users=("payments",))
+    ran = hsmctl(world, *line.split(), *(["-o", "wide"] if "AV-03" in line else []), context=context)
+    assert ran.code == ExitCode.OK
+    assert owner in ran.out + ran.err
+    assert "incomplete" not in ran.out + ran.err
+
+
+@pytest.mark.parametrize("line", READERS)
+def test_an_unreadable_password_of_an_accepted_user_fails_no_reader(world, tmp_path, line):
+    context = context_with_passwords(tmp_path, "billing", "payments", count_only_users=("payments",))
+    (tmp_path / "payments.password").unlink()
+    assert hsmctl(world, *line.split(), context=context).code == ExitCode.OK
+
+
+@pytest.mark.parametrize(("term", "code"), [("nothing", ExitCode.NO), ("owner:payments", ExitCode.PARTIAL)])
+def test_a_search_needs_an_accepted_user_only_if_it_asks_for_that_users_keys(world, tmp_path, term, code):
+    context = context_with_passwords(tmp_path, "billing", count_only_users=("payments",))
+    assert hsmctl(world, "key", "find", term, "--all-users", context=context).code == code
+
+
+def test_the_guard_of_a_deletion_ignores_that_a_user_is_accepted(world, tmp_path):
+    context = context_with_passwords(tmp_path, "admin", "billing")
+    words = ("user", "delete", "payments", "--dry-run")
+    unaccepted = hsmctl(world, *words, context=context)
+    accepted = hsmctl(world, *words, context=replace(context, count_only_users=("payments",)))
+    assert accepted.out + accepted.err == unaccepted.out + unaccepted.err

@@ -21,7 +21,7 @@ from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyAge
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 
@@ -171,7 +171,7 @@ def test_a_real_cluster_has_a_key_everywhere_only_by_a_check_that_saw_every_hsm(
     report = CoverageReport(evidence=evidence, findings=(), verdict=SyncVerdict.UNKNOWN, scope="", full_scope=False)
     check = SyncCheck(coverage=report if connected else None)
     listing = list_keys(connection, three_hsms(), check)
-    cli = CliListing(KeyListing().with_keys(listing.inventory.user, [reported]), 2)
+    cli = CliListing(ClusterKeyListing().with_keys(listing.inventory.user, [reported]), 2)
     (row,) = key_rows(connection, three_hsms(), listing, check, cli).rows
     assert (listing.replica.name, row.status) == ("own", status)
     words = " ".join(text for line in key_lines(row, 50, checked="", no_report="") for text, _ in line).split()
@@ -199,7 +199,7 @@ def test_only_a_key_that_is_known_to_be_overdue_has_failed(coverage, listed_befo
     check = SyncCheck(coverage=report, at=NOW) if listed_before else SyncCheck()
     connection = World([aes("kek")]).hsmctl()
     listing = list_keys(connection, three_hsms(), check)
-    cli = CliListing(KeyListing().with_keys(listing.inventory.user, [reported]), 3)
+    cli = CliListing(ClusterKeyListing().with_keys(listing.inventory.user, [reported]), 3)
     (row,) = key_rows(connection, three_hsms(), listing, check, cli).rows
     assert row.mark is mark
 

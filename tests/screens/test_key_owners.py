@@ -9,7 +9,7 @@ from support.sync.applications import context_with_passwords, hold_keys, owned_k
 from support.world import CLUSTER, World, three_hsms
 
 from hsmctl.app import forms
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 
 SHARED = owned_key(1, "invoices", "billing", shared={"crypto_user": "full"}, attributes={"encrypt": True})
@@ -65,7 +65,9 @@ async def test_the_fix_of_another_users_key_leaves_an_own_key_of_that_name_alone
 def test_a_new_key_is_not_taken_for_the_older_namesake_of_another_user(tmp_path):
     connection = cluster().hsmctl(context_with_passwords(tmp_path))
     listing = list_keys(connection, three_hsms(), SyncCheck())
-    earlier = KeyListing().with_keys("crypto_user", [SHARED]).with_keys("billing", [replace(LEDGER, label="tls")])
+    earlier = (
+        ClusterKeyListing().with_keys("crypto_user", [SHARED]).with_keys("billing", [replace(LEDGER, label="tls")])
+    )
     rows = key_rows(connection, three_hsms(), listing, SyncCheck(), CliListing(earlier, 3)).rows
     namesakes = {(row.owner, row.is_foreign) for row in rows if row.key.identity.label == b"tls"}
     assert namesakes == {("", False), ("billing", True)}

@@ -1,6 +1,4 @@
-"""A well-run member account of an organization fails no rule of `posture check`, without waivers.
-
-Only the rules about keys are unknown, because nobody but KMS can list the keys of a key store.
+"""A well-run member account of an organization passes `posture check` without waivers.
 
 The lab has no organization, so its trail, its bucket and its denial of regions are answered before a request leaves.
 """
@@ -40,7 +38,7 @@ ALARMS = {
 }
 
 
-def test_a_well_run_member_account_fails_no_rule() -> None:
+def test_a_well_run_member_account_passes() -> None:
     with own_lab("--hsms 3 --seed-keys 0"):
         aws = boto3.Session()
         (cluster,) = aws.client("cloudhsmv2").describe_clusters()["Clusters"]
@@ -50,12 +48,8 @@ def test_a_well_run_member_account_fails_no_rule() -> None:
 
         shown = data("posture check", codes=ANY, prepare=join_organization)
         seen = [(row["rule"], each["outcome"], each["says"]) for row in shown["rules"] for each in row["observations"]]
-        not_passed = [
-            (rule, outcome, says) for rule, outcome, says in seen if outcome not in ("kept", "not-applicable")
-        ]
-        assert [rule for rule, outcome, says in not_passed if outcome != "unknown" or "kmsuser" not in says] == []
-        assert {rule for rule, _, _ in not_passed if not rule.startswith("KY-")} == {"AV-03"}
-        assert shown["exit"] == 6
+        assert [each for each in seen if each[1] not in ("kept", "not-applicable")] == []
+        assert shown["exit"] == 0
         foreign = " ".join(says for _, outcome, says in seen if outcome == "not-applicable")
         assert all(owner in foreign for owner in ("Identity Center", MANAGEMENT, "KMS key store"))
 

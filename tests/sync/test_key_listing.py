@@ -12,7 +12,7 @@ from hsmctl.base.errors import Interrupted, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_count import KeyCount
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
 KEYS = (
@@ -150,13 +150,13 @@ def test_without_counts_the_other_users_are_named(world, tmp_path):
 
 
 def test_a_listing_that_lacks_announced_keys_is_incomplete_whatever_the_count():
-    scope = replace(KeyListing().with_keys("billing", KEYS[1:3], missed_keys=1), count=KeyCount(2)).scope
+    scope = replace(ClusterKeyListing().with_keys("billing", KEYS[1:3], missed_keys=1), count=KeyCount(2)).scope
     assert not scope.complete
     assert scope.failures == ("billing: only 2 of 3 keys were listed",)
 
 
 def test_the_owner_completes_a_public_key_that_another_user_listed_without_owner():
-    listing = KeyListing().with_keys("payments", [replace(KEYS[2], owners={})]).with_keys("billing", [KEYS[2]])
+    listing = ClusterKeyListing().with_keys("payments", [replace(KEYS[2], owners={})]).with_keys("billing", [KEYS[2]])
     assert listing.keys == (KEYS[2],)
 
 

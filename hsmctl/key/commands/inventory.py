@@ -76,8 +76,8 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     )
     view = replace(INVENTORY, exports={Format.CSV: _csv, Format.CYCLONEDX: lambda _: _cbom(session, listing)})
     says_scope = out is not None or session.out.format in (Format.TABLE, Format.WIDE)
-    warnings = _gap_warnings(session, listing, says_scope=says_scope)
-    has_failed = visible.unreadable or (listing.scope and listing.scope.failures)
+    warnings = _gap_warnings(listing, says_scope=says_scope)
+    has_failed = visible.unreadable or (listing.scope and listing.scope.has_failed)
     show = partial(
         session.show, view, document, warnings=warnings, code=ExitCode.PARTIAL if has_failed else ExitCode.OK
     )
@@ -89,23 +89,15 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     return code
 
 
-def _gap_warnings(session: Session, listing: AllKeys, *, says_scope: bool) -> tuple[str, ...]:
-    """What is missing, unless the answer says so itself. No password is advised for `count_only_users`."""
-    gap = listing.gap
-    if gap is None:
-        return ()
+def _gap_warnings(listing: AllKeys, *, says_scope: bool) -> tuple[str, ...]:
+    """Say which keys are left out, unless the answer says so itself, and how to list those that are needed."""
     scope = listing.scope
-    why = gap.why
-    fix = gap.fix
-    if scope and not listing.inventory.gap:
-        if says_scope:
-            why = "; ".join(scope.failures)
-        if scope.unlisted and listing.replica.cluster_id:
-            wanted = scope.unlisted_except(session.connection.context_of(listing.replica.cluster_id).count_only_users)
-            if says_scope and not wanted:
-                return ()
-            fix = replace(scope, unlisted=wanted).fix
-    return (joined("; ", (joined(". ", ("the inventory is incomplete", why)), fix)),)
+    why = listing.inventory.gap
+    if scope and not (why or scope.complete or listing.replica.user):
+        why = "; ".join(scope.failures) if says_scope else scope.line_with_failures
+    if listing.gap:
+        return (joined("; ", (joined(". ", ("the inventory is incomplete", why)), listing.gap.fix)),)
+    return (why,) if why else ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -208,20 +208,20 @@ def find_keys(_session: Session, choice: TokenChoice, terms: tuple[str, ...], *,
 def _show_list(
     choice: TokenChoice, view: View[KeyList], document: KeyList, warnings: tuple[str, ...], code: int
 ) -> int:
-    """Write the list; after that of one user, say on standard error what it leaves out."""
+    """Write the list, and say on standard error what it leaves out, unless the list or a warning does."""
     session = choice.session
     code = session.show(view, document, warnings=warnings, code=code)
     scope = document.key_scope
-    if scope and not scope.complete and not document.all_users:
-        verb_name = view.name.replace(".", " ")
+    if scope is None or scope.complete:
+        return code
+    session.out.flush()
+    has_scope_line = document.all_users and document.keys and session.out.format in (Format.TABLE, Format.WIDE)
+    if scope.is_enough and not has_scope_line:
+        session.out.say(scope.line)
+    elif not document.all_users:
         options = {"--all-users": True, "--crypto-user": False}
-        command = Command(verb_name, cluster=SAME_CLUSTER, options=options, repeats=True)
-        count_only_users = session.connection.context_of(document.replica).count_only_users
-        session.out.flush()
-        if scope.unlisted and not scope.unlisted_except(count_only_users):
-            session.out.say(scope.line)
-        else:
-            session.out.say(f"{scope.line} For all users: " + command)
+        command = Command(view.name.replace(".", " "), cluster=SAME_CLUSTER, options=options, repeats=True)
+        session.out.say(f"{scope.line} For all users: " + command)
     return code
 
 
@@ -440,19 +440,24 @@ def _keys_of_one_user(choice: TokenChoice) -> _Listed:
     inventory = listing.inventory
     scope = None
     if listing.replica.cluster_id:
-        scope = token_scope(inventory, _not_asked(read_users() if read_users else None))
+        scope = token_scope(inventory, _other_users(choice, listing.replica, read_users() if read_users else None))
     return _Listed(listing.replica, inventory, scope, gap=inventory.gap, has_failed=bool(inventory.unreadable))
 
 
-def _not_asked(users: Sequence[str] | None) -> list[UnlistedUser] | None:
+def _other_users(choice: TokenChoice, replica: Replica, users: Sequence[str] | None) -> Sequence[UnlistedUser] | None:
     if users is None:
         return None
+    from hsmctl.sync.key_listing import KeyListings  # slow to import, and a token of this machine does not need it
+
+    listing = choice.session.connection.use(KeyListings).empty_listing(replica.cluster_id)
     why = "only the keys of one user were to be listed"
-    return [UnlistedUser(user=user, reason=UnlistedReason.NOT_ASKED, why=why) for user in users]
+    for user in users:
+        listing = listing.with_unlisted(UnlistedUser(user=user, reason=UnlistedReason.NOT_ASKED, why=why))
+    return listing.unlisted
 
 
 def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Listed:
-    """A user that was not listed is no gap if the filter rules out its keys."""
+    """List as every user. One who was not listed is a gap only if the filter needs that user's keys."""
     from hsmctl.key.all_keys import AllKeyListings  # slow to import, and a plain list does not need it
 
     listings = choice.session.connection.use(AllKeyListings)
@@ -461,17 +466,24 @@ def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Li
         _say_listed_by_cli(choice, all_keys.token_failure)
     scope = all_keys.scope
     listed = _Listed(all_keys.replica, all_keys.inventory, scope, all_keys.reports)
-    gap = all_keys.gap
+    if scope and scope.unlisted and key_filter:
+        scope = replace(scope, unlisted=tuple(_as_filter_needs(other, key_filter) for other in scope.unlisted))
+    gap = replace(all_keys, scope=scope).gap
     if gap is None:
         return listed
     has_failed = True
     if scope and scope.unlisted and not all_keys.inventory.gap:
-        wanted = [other for other in scope.unlisted if not key_filter or key_filter.may_select_keys_of(other.user)]
-        if not wanted:
-            return listed
-        has_failed = any(other.has_failed for other in wanted)
-        gap = gap._replace(fix=replace(scope, unlisted=tuple(wanted)).fix)
+        has_failed = scope.has_failed
     return listed._replace(gap=joined("; ", gap), has_failed=has_failed)
+
+
+def _as_filter_needs(other: UnlistedUser, key_filter: KeyFilter) -> UnlistedUser:
+    """The user as accepted if the filter rules out its keys, and as needed if the filter asks for them."""
+    if not key_filter.may_select_keys_of(other.user):
+        return replace(other, accepted=True)
+    if key_filter.owners:
+        return replace(other, accepted=False)
+    return other
 
 
 def _say_listed_by_cli(choice: TokenChoice, why: str) -> None:

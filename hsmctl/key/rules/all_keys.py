@@ -28,14 +28,14 @@ class AllKeys:
 
     @property
     def gap(self) -> Doubt | None:
-        """Which keys are missing, and how to list them; None if there are none, or one user was chosen."""
+        """Which keys are missing, and how to list them; None if the listing is enough, or one user was chosen."""
         if self.inventory.gap:
             return Doubt(self.inventory.gap, UNREADABLE_FIX)
-        if self.scope is None or self.scope.complete or self.replica.user:
+        if self.scope is None or self.scope.is_enough or self.replica.user:
             return None
         fix = self.scope.fix
         if not self.replica.cluster_id:
             fix = set_token_cluster(self.replica.name)
         elif self.scope.unlisted is None and isinstance(self.reports, Doubt):
             fix = self.reports.fix
-        return Doubt("; ".join((self.scope.line.removesuffix("."), *self.scope.failures)), fix)
+        return Doubt(self.scope.line_with_failures, fix)

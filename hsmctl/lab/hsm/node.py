@@ -15,7 +15,7 @@ from hsmctl.agent.inventory import Module, ModuleSession, Refused
 from hsmctl.lab.folder import NodeFolder, copy_administration
 from hsmctl.lab.folder_owner import lock_file
 from hsmctl.lab.hsm.crash_repair import quarantine_incomplete_pairs, repair_tokens
-from hsmctl.lab.hsm.key_listing import KeyListing
+from hsmctl.lab.hsm.key_index import HsmKeyIndex
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.library import Library
 from hsmctl.lab.hsm.limits import KeyLimits, check_size
@@ -66,7 +66,7 @@ class Node:
         self._sessions: dict[str, ModuleSession] = {}
         self._replication = threading.Condition()
         self._replicated = 0
-        self.listing = KeyListing(folder.tokens, self.keyring)
+        self.listing = HsmKeyIndex(folder.tokens, self.keyring)
 
     def start(self) -> None:
         """Lock the folder, repair it and open the module.

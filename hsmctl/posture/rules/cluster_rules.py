@@ -33,7 +33,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.observed import is_kept, subject_of, subjects_seen
-from hsmctl.sync.rules.required_keys import unaccepted
 
 _OUTCOMES = {
     StatusSeverity.CRITICAL: PostureOutcome.BROKEN,
@@ -123,12 +122,10 @@ def _keys_compared(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obse
     evidence = report.evidence
     if scope := evidence.key_scope:
         says = f"{report.headline}. {report.not_checked}".rstrip(". ")
-        status_facts = facts.status.value.facts if isinstance(facts.status, Ok) else None
-        users = unaccepted(scope.open_users, status_facts.accepted_users if status_facts else ())
-        if users:
-            yield unknown(says, users[0] if len(users) == 1 else "", scope.fix)
-        else:
+        if scope.is_enough:
             yield kept(says)
+        else:
+            yield unknown(says, scope.missing[0].user if len(scope.missing) == 1 else "", scope.fix)
     elif not _last_check_listed_keys(report, facts):
         fix = Command("sync check", cluster=evidence.cluster_id)
         yield unknown("the keys were not compared, and equal counts do not prove that they are the same", "keys", fix)

@@ -131,7 +131,7 @@ def manifest(
         key_sha256=signed.signer,
     )
     return session.show(
-        MANIFEST, written, region=chosen.region, code=ExitCode.PARTIAL if scope.failures else ExitCode.OK
+        MANIFEST, written, region=chosen.region, code=ExitCode.PARTIAL if scope.has_failed else ExitCode.OK
     )
 
 

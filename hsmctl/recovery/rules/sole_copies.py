@@ -44,7 +44,7 @@ def by_readings(readings: Sequence[Reading], lost: set[str], left: set[str]) -> 
 def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str], *, needs_list: bool) -> RecoveryFinding:
     """What the coverage of keys and the counts of HSMs say about sole copies.
 
-    With `needs_list`, equal counts are not enough.
+    With `needs_list`, equal counts are enough only for the users whose keys need not be listed.
     """
     counts = {name: count for name, count in evidence.counts.get(KEY_METRIC, {}).items() if name in lost | left}
     partly = tuple(sorted({key.label for key in evidence.keys or () if key.token and key.coverage != FULL}))
@@ -78,6 +78,6 @@ def _listed_keys(scope: KeyScope, *, are_others_counted: bool, needs_list: bool)
     """The finding if every HSM has the keys that were listed."""
     others = scope.others("compared by count" if are_others_counted else "not listed")
     says = "; ".join((f"every HSM has {scope.keys}. {others}".rstrip(". "), *scope.failures))
-    if scope.complete or (are_others_counted and not needs_list):
+    if scope.complete or (are_others_counted and (scope.is_enough or not needs_list)):
         return RecoveryFinding(TOPIC, OK, says, scope.fix)
     return RecoveryFinding(TOPIC, UNKNOWN, says, scope.fix or _CHECK)

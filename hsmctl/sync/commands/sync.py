@@ -20,7 +20,6 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.cli.view import Check, Level, View
 from hsmctl.connection import is_stored
-from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
 from hsmctl.sync.commands.evidence_report import COVERAGE, coverage_document
@@ -204,11 +203,8 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
 def _advise_password(session: Session, result: EvidenceResult) -> None:
     """Say how to cover the keys that a passing check has left out, unless the settings accept that."""
     scope = result.report.evidence.key_scope
-    accepted = required_users(session.connection.context_of(result.cluster)).accepted
-    if scope is None or scope.complete:
-        return
-    if fixes := [other.fix for other in scope.unlisted or () if other.fix and other.user not in accepted]:
-        session.out.advise(fixes[0])
+    if scope and scope.fix:
+        session.out.advise(scope.fix)
 
 
 def _advise_setting(session: Session, result: EvidenceResult) -> None:

@@ -12,7 +12,7 @@ from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeyListing:
+class ClusterKeyListing:
     """The keys of a cluster, as far as hsmctl may see them. User names are in lower case."""
 
     keys: tuple[ReportedKey, ...] = ()
@@ -28,6 +28,8 @@ class KeyListing:
     missed_keys: int = 0
     """How many keys the cluster announced to these users and did not list."""
     count: KeyCount = field(default_factory=KeyCount)
+    accepted_users: frozenset[str] = frozenset()
+    """The users whose keys need not be listed."""
 
     @property
     def scope(self) -> KeyScope:
@@ -35,7 +37,7 @@ class KeyListing:
         listed_keys = sum(key.token for key in self.keys)
         return KeyScope.of(listed_keys, self.listed_by, self.unlisted, self.count.beside(listed_keys))
 
-    def with_keys(self, user: str, keys: Sequence[ReportedKey], missed_keys: int = 0) -> KeyListing:
+    def with_keys(self, user: str, keys: Sequence[ReportedKey], missed_keys: int = 0) -> ClusterKeyListing:
         """The listing with the keys of one more user. A public key may show its owner only to that owner."""
         by_reference = {key.reference: key for key in self.keys}
         lister = dict(self.lister)
@@ -56,10 +58,22 @@ class KeyListing:
             missed_keys=self.missed_keys + missed_keys,
         )
 
-    def with_error(self, user: str, error: HsmctlError, reason: UnlistedReason = UnlistedReason.FAILED) -> KeyListing:
+    def with_unlisted(self, other: UnlistedUser) -> ClusterKeyListing:
+        """The listing with one more user who has listed nothing."""
+        other = replace(other, accepted=other.user in self.accepted_users)
+        return replace(self, unlisted=(*self.unlisted, other))
+
+    def with_error(
+        self, user: str, error: HsmctlError, reason: UnlistedReason = UnlistedReason.FAILED
+    ) -> ClusterKeyListing:
         """The listing with a failure. It leaves the user out, unless the keys were listed before it."""
-        unlisted = self.unlisted
-        if user not in self.listed_by:
-            why = error.why if error.what in (user, f"user {user}") else str(error)
-            unlisted += (UnlistedUser(user=user, reason=reason, why=why, fix=error.hint),)
-        return replace(self, unlisted=unlisted, errors={**self.errors, user: error})
+        listing = replace(self, errors={**self.errors, user: error})
+        if user in self.listed_by:
+            return listing
+        why = error.why if error.what in (user, f"user {user}") else str(error)
+        return listing.with_unlisted(UnlistedUser(user=user, reason=reason, why=why, fix=error.hint))
+
+    @property
+    def unaccepted_errors(self) -> dict[str, HsmctlError]:
+        """The `errors` of the users whose keys must be listed."""
+        return {user: error for user, error in self.errors.items() if user not in self.accepted_users}

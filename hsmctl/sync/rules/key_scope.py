@@ -34,6 +34,8 @@ class UnlistedUser:
     reason: UnlistedReason
     why: str
     fix: str = ""
+    accepted: bool = False
+    """Whether a result may pass without these keys: those of kmsuser and of the setting `count_only_users`."""
 
     @property
     def has_failed(self) -> bool:
@@ -83,15 +85,27 @@ class KeyScope:
         """The names of the users in `unlisted`."""
         return tuple(other.user for other in self.unlisted or ())
 
-    def unlisted_except(self, count_only_users: Iterable[str]) -> tuple[UnlistedUser, ...]:
-        """The users in `unlisted` whose keys are wanted; a failure counts for every user."""
-        accepted = {user.lower() for user in count_only_users}
-        return tuple(other for other in self.unlisted or () if other.has_failed or other.user not in accepted)
-
     @property
     def open_users(self) -> tuple[str, ...]:
         """Those of them who may have keys that are not covered."""
         return () if self.complete else self.unlisted_users
+
+    @property
+    def missing(self) -> tuple[UnlistedUser, ...]:
+        """The users whose keys a result needs and does not have."""
+        if self.complete:
+            return ()
+        return tuple(other for other in self.unlisted or () if not other.accepted)
+
+    @property
+    def is_enough(self) -> bool:
+        """Whether a check or an audit may pass with this listing. The guard of a change asks for `complete`."""
+        return self.complete or (self.unlisted is not None and not self.missing)
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether hsmctl has tried in vain to list the keys of a user who is not accepted."""
+        return any(other.has_failed and not other.accepted for other in self.unlisted or ())
 
     @property
     def keys(self) -> str:
@@ -133,11 +147,14 @@ class KeyScope:
         return tuple(f"{other.user}: {other.why}" for other in self.unlisted or () if other.has_failed)
 
     @property
+    def line_with_failures(self) -> str:
+        """What a result covers and which logins have failed, without a final period."""
+        return "; ".join((self.line.removesuffix("."), *self.failures))
+
+    @property
     def fix(self) -> str:
-        """The next step to cover more keys; a failure comes before a password that is not stored."""
-        if self.complete:
-            return ""
-        failures_first = sorted(self.unlisted or (), key=lambda other: not other.has_failed)
+        """The next step to cover the `missing` keys; a failure comes before a password that is not stored."""
+        failures_first = sorted(self.missing, key=lambda other: not other.has_failed)
         return next((other.fix for other in failures_first if other.fix), "")
 
 

@@ -1,6 +1,6 @@
 """What `--require-keys` demands: every crypto user's keys were listed, and all that is open settles by itself.
 
-A user need not be listed if AWS counts no key beyond those listed, or if `count_only_users` accepts it.
+`KeyScope.is_enough` says whether a user may be left out.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     StepAction,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.key_listing import KeyListing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -46,10 +46,10 @@ class RequiredUsers:
         return cls(named, frozenset({KMS_USER, *map(str.lower, count_only_users)}) - named)
 
 
-def user_failures(listing: KeyListing, required: RequiredUsers) -> list[str]:
+def user_failures(listing: ClusterKeyListing) -> list[str]:
     """Why crypto users have failed to list their keys, apart from those who are accepted."""
-    users = unaccepted(listing.errors, required.accepted)
-    return [f"the keys of {user} were not read ({listing.errors[user]})" for user in users]
+    errors = listing.unaccepted_errors
+    return [f"the keys of {user} were not read ({errors[user]})" for user in sorted(errors)]
 
 
 def unaccepted(users: Collection[str], accepted: Collection[str]) -> list[str]:
@@ -75,16 +75,14 @@ def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFind
         return _gap(f"The keys of {user_names(named_users)} were not listed")
     if scope is None:
         return _gap("No keys were listed, because no crypto user logged in")
-    if scope.complete:
+    if scope.is_enough:
         return None
     if scope.unlisted is None:
         return _gap("The keys of other crypto users were not listed, and no client host has named these users")
     for other in scope.unlisted:
         if other.user in listed_by:
             return _gap(f"The listing of {other.user} is incomplete: {other.why}")
-    users = unaccepted(scope.unlisted_users, required.accepted)
-    if not users:
-        return None
+    users = [other.user for other in scope.missing]
     fixes = [Fix.of_hint(other.fix) for other in scope.unlisted if other.user == users[0] and other.fix]
     steps = [NextStep(StepAction.REPAIR, "", fix.says, fix.command, due=True) for fix in fixes]
     says = "Counts show a key that an HSM lacks, but not one that differs."

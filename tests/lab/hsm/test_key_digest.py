@@ -6,19 +6,19 @@ import os
 from pathlib import Path
 from types import SimpleNamespace
 
-from hsmctl.lab.hsm.key_listing import KeyListing
+from hsmctl.lab.hsm.key_index import HsmKeyIndex
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.softhsm import remove_object
 
 FILES = {"a.object": b"one", "b.object": b"two"}
 
 
-def keyring(folder: Path, files: dict[str, bytes], token_key: str = "00ff") -> KeyListing:
+def keyring(folder: Path, files: dict[str, bytes], token_key: str = "00ff") -> HsmKeyIndex:
     """An HSM with these files in the token of one user."""
     (folder / "alice").mkdir(parents=True, exist_ok=True)
     for name, content in {"generation": bytes(8), **files}.items():
         (folder / "alice" / name).write_bytes(content)
-    return KeyListing(folder, Keyring(folder, lambda: SimpleNamespace(tokens=["alice"], token_key=token_key)))
+    return HsmKeyIndex(folder, Keyring(folder, lambda: SimpleNamespace(tokens=["alice"], token_key=token_key)))
 
 
 def test_the_same_keys_have_the_same_digest(tmp_path: Path) -> None:

@@ -31,7 +31,7 @@ _LISTINGS = 13
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeyListing:
+class StoredKeyDigests:
     """The token keys that one check listed on all HSMs, each by its digest."""
 
     at: datetime
@@ -56,7 +56,7 @@ class KeyListing:
         )
 
     @classmethod
-    def from_details(cls, details: object) -> KeyListing | None:
+    def from_details(cls, details: object) -> StoredKeyDigests | None:
         """The listing that was stored; None if the details are no listing."""
         match details:
             case {"at": str(at), "users": [*users], "hsms": [*hsms], "complete": str(complete), "others": dict(others)}:
@@ -70,7 +70,7 @@ class KeyListing:
         return None
 
 
-def key_listing(evidence: ClusterEvidence, began: datetime) -> KeyListing | None:
+def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests | None:
     """What a check has listed; None if it can have missed keys of its users."""
     if evidence.keys is None or EvidenceLevel.HOST in evidence.failures:
         return None
@@ -84,7 +84,7 @@ def key_listing(evidence: ClusterEvidence, began: datetime) -> KeyListing | None
             complete.add(_digest(key))
         elif key.token:
             others[_digest(key)] = age.made_after
-    return KeyListing(
+    return StoredKeyDigests(
         at=began,
         users=frozenset(evidence.as_users),
         hsms=frozenset(evidence.active),
@@ -101,7 +101,7 @@ def listing_details(evidence: ClusterEvidence, began: datetime, now: datetime) -
     if evidence.overdue_keys and (not times or now - times[-1] >= _BETWEEN_LISTINGS):
         times = (*times, now)[-_LISTINGS:]
     details = {_LISTING: encoded({"keys": _missing_digest(evidence), "times": times})}
-    if listing := key_listing(evidence, began):
+    if listing := key_digests(evidence, began):
         details[_INVENTORY] = listing.to_details()
     return details
 
@@ -118,7 +118,7 @@ def key_ages(
     evidence: ClusterEvidence, memory: Memory, logs: Mapping[str, Sequence[AuditEntry]]
 ) -> Mapping[str, KeyAge]:
     """The age of each key that is not on every HSM, by reference. A log need not be whole to show a creation."""
-    earlier = KeyListing.from_details(_last_details(memory, _INVENTORY, evidence))
+    earlier = StoredKeyDigests.from_details(_last_details(memory, _INVENTORY, evidence))
     ages = {key.reference: _by_listing(key, evidence, earlier) for key in evidence.missing_keys}
     made_after = {reference: age.made_after for reference, age in ages.items() if age.made_after}
     logged = logged_keys(evidence.missing_keys, logs, made_after)
@@ -156,7 +156,7 @@ def _missing_digest(evidence: ClusterEvidence) -> str:
     return hashlib.sha256(" ".join(names).encode(errors="replace")).hexdigest()
 
 
-def _by_listing(key: ReportedKey, evidence: ClusterEvidence, earlier: KeyListing | None) -> KeyAge:
+def _by_listing(key: ReportedKey, evidence: ClusterEvidence, earlier: StoredKeyDigests | None) -> KeyAge:
     if earlier is None:
         return KeyAge()
     digest = _digest(key)

@@ -14,7 +14,7 @@ from hsmctl.lab.hsm.keyring import HsmKey, Keyring
 from hsmctl.lab.hsm.softhsm import change_times, read_file
 
 
-class KeyListing:
+class HsmKeyIndex:
     """Lists the keys of one HSM."""
 
     def __init__(self, tokens: Path, keyring: Keyring) -> None:
