@@ -10,7 +10,7 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
-from hsmctl.net.io.aws_network import AwsNetwork
+from hsmctl.net.io.aws_network import AwsNetwork, InstanceDetails
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery, SelectBy
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Interface
@@ -27,6 +27,7 @@ class AdmittedHost:
     address: str
     name: str = ""
     """Its Name tag."""
+    login_obstacle: str = ""
 
 
 class AdmittedHosts(Service):
@@ -51,16 +52,18 @@ class AdmittedHosts(Service):
         for interface in interfaces:
             if interface.instance_id and interface.addresses:
                 by_instance.setdefault(interface.instance_id, interface)
-        names = self._names(cluster.region, tuple(by_instance), unread) if by_instance else {}
-        hosts = [
-            AdmittedHost(
+        details_by_id = self._details(cluster.region, tuple(by_instance), unread) if by_instance else {}
+        hosts = []
+        for instance_id, interface in by_instance.items():
+            details = details_by_id.get(instance_id, InstanceDetails())
+            host = AdmittedHost(
                 instance_id=instance_id,
                 interface_id=interface.id,
                 address=str(interface.addresses[0]),
-                name=names.get(instance_id, ""),
+                name=details.name,
+                login_obstacle=details.login_obstacle,
             )
-            for instance_id, interface in by_instance.items()
-        ]
+            hosts.append(host)
         return hosts, list(dict.fromkeys(unread))
 
     def _in_ranges(self, region: str, sources: Iterable[AccessSource], unread: list[str]) -> Iterator[Interface]:
@@ -80,9 +83,9 @@ class AdmittedHosts(Service):
             if any(map(interface.address_in, own_ranges)):
                 yield interface
 
-    def _names(self, region: str, instance_ids: Sequence[str], unread: list[str]) -> dict[str, str]:
-        names = self.use(AwsNetwork).instance_names(region, instance_ids)
-        if isinstance(names, NetworkFailure):
-            unread.append(f"{names.action}: {names.why}")
+    def _details(self, region: str, instance_ids: Sequence[str], unread: list[str]) -> dict[str, InstanceDetails]:
+        answer = self.use(AwsNetwork).instances(region, instance_ids)
+        if isinstance(answer, NetworkFailure):
+            unread.append(f"{answer.action}: {answer.why}")
             return {}
-        return names
+        return answer

@@ -13,9 +13,9 @@ from hsmctl.app.setup.service import Setup
 from hsmctl.base.errors import ExitCode, Interrupted
 from hsmctl.base.secret import SourceKind
 from hsmctl.base.settings import Flags
-from hsmctl.base.settings.loader import read
+from hsmctl.base.settings.loader import read, settings_for
 from hsmctl.connection import Connection
-from hsmctl.net.io.aws_network import AwsNetwork
+from hsmctl.net.io.aws_network import AwsNetwork, InstanceDetails
 from hsmctl.net.rules.aws_query import NetworkFailure
 
 pytestmark = pytest.mark.xdist_group("config-setup")
@@ -86,7 +86,9 @@ def test_options_alone_lead_to_a_check_of_all_keys(lab, path):
 
 def test_an_interrupted_setup_goes_on_and_tries_no_password_unasked(path):
     with pytest.raises(Interrupted):
-        set_up(("Which", "1"), ("of ops_cu", "hunter2"), ("of ops_cu", "file:wrong.pin"), ("Test", "y"))
+        set_up(
+            ("Which", "1"), ("recorded", ""), ("of ops_cu", "hunter2"), ("of ops_cu", "file:wrong.pin"), ("Test", "y")
+        )
     assert read(path)["prod"].clients[0].name == "app1"
     assert read(path)["prod"].password is None
 
@@ -109,13 +111,41 @@ def test_an_interrupted_setup_goes_on_and_tries_no_password_unasked(path):
 
 
 def test_a_host_that_cannot_be_reached_leads_back_to_the_choice(path):
-    set_up(("Which", "127.0.0.1:1"), ("Which", "1"), ("ops_cu", "skip"), ("billing", "skip"))
+    set_up(("Which", "127.0.0.1:1"), ("Which", "1"), ("recorded", "skip"), ("ops_cu", "skip"), ("billing", "skip"))
     assert [client.name for client in read(path)["prod"].clients] == ["app1"]
+
+
+def logins(path):
+    return {client.name: client.host for client in read(path)["prod"].clients}
+
+
+def test_the_other_hosts_are_recorded_by_the_printed_command(path):
+    assert "--record-host all" in hsmctl("config setup --host app1").err
+    assert "app9: it is not among" in hsmctl("config setup --record-host app9", (ExitCode.PARTIAL,)).err
+    assert "Not recorded" not in hsmctl("config setup --record-host all").err
+    assert list(logins(path)) == ["app1", "app2"]
+    assert not logins(path)["app2"]
+    assert "app2" in hsmctl("net explain").out
+
+
+def test_all_hosts_get_a_login(path):
+    hsmctl("config setup --host all --timeout 5m")
+    assert logins(path) == {"app1": "app1", "app2": "app2"}
+
+
+def test_a_stopped_instance_is_offered_only_for_its_path(lab, path):
+    network = Connection(settings_for(read(lab.config)["prod"], Flags(), os.environ), pytest.fail).use(AwsNetwork)
+    running, stopped = (client["source"] for client in lab.settings["clients"])
+    details = network.instances("us-east-1", [running]) | {stopped: InstanceDetails(name="app2", state="stopped")}
+    assert details[running].state == "running"
+    outside = {AwsNetwork: SimpleNamespace(calls=0, read=network.read, instances=lambda *_: details)}
+    set_up(("log in", "all"), ("recorded", "typo"), ("recorded", "1"), ("ops_cu", ""), ("billing", ""), outside=outside)
+    assert not logins(path)["app2"]
 
 
 def test_a_missing_permission_costs_the_proposal_of_hosts(path):
     denial = NetworkFailure(action="ec2:DescribeNetworkInterfaces", why="denied", denied=True)
-    network = SimpleNamespace(calls=0, read=lambda _: denial, instance_names=lambda *_: denial)
+    network = SimpleNamespace(calls=0, read=lambda _: denial, instances=lambda *_: denial)
     result, told = set_up(("SSH name", "app1"), ("ops_cu", "skip"), ("billing", ""), outside={AwsNetwork: network})
     assert "ec2:DescribeNetworkInterfaces" in told
     assert [omission.says for omission in result.omissions] == [
@@ -133,7 +163,9 @@ def test_an_option_that_does_not_work_fails_the_run(path):
 
 @pytest.mark.slow
 def test_a_new_cluster_does_not_get_the_passwords_and_hosts_of_the_first(lab, path, monkeypatch):
-    set_up(("Which", "app1"), ("ops_cu", OPS_CU), ("Test", "y"), ("billing", BILLING), ("Test", "y"))
+    set_up(
+        ("Which", "app1"), ("recorded", "skip"), ("ops_cu", OPS_CU), ("Test", "y"), ("billing", BILLING), ("Test", "y")
+    )
     with monkeypatch.context() as operator:
         operator.setenv("HSMCTL_CONFIG", str(lab.config))
         hsmctl("lab fault inject backup-taken")

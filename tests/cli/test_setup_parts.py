@@ -2,15 +2,20 @@
 
 import pytest
 from support.command_run import hsmctl
-from support.world import World
+from support.world import FakePlane, World, three_hsms
 
 from hsmctl.app.setup.dialog import Question
-from hsmctl.base.errors import ExitCode
+from hsmctl.app.setup.regions import search_regions
+from hsmctl.aws.errors import UNKNOWN_CREDENTIALS, IamDenial
+from hsmctl.base.errors import Denied, ExitCode, Unreachable
+from hsmctl.base.settings.loader import read
 from hsmctl.host.io.ssh_aliases import SshAliases
+from hsmctl.net.io.aws_network import InstanceDetails
 
 
 @pytest.mark.parametrize(
-    ("typed", "answer"), [("", "app1"), ("2", "app2"), (" 1, 2 other\n", "app1,app2,other"), ("Skip", "")]
+    ("typed", "answer"),
+    [("", "app1"), ("2", "app2"), (" 1, 2 other\n", "app1,app2,other"), ("Skip", ""), ("All", "app1,app2")],
 )
 def test_choices_are_answered_by_number_or_name(typed, answer):
     assert (
@@ -53,3 +58,55 @@ def test_a_doubtful_context_is_not_written(tmp_path, line, why):
     assert ran.code == ExitCode.USAGE
     assert why in ran.err
     assert (tmp_path / "config.toml").read_text() == text
+
+
+@pytest.mark.parametrize(
+    ("state", "is_windows", "obstacle"),
+    [("running", False, ""), ("", False, ""), ("stopped", False, "stopped"), ("running", True, "Windows")],
+)
+def test_no_login_is_offered_to_stopped_and_windows_instances(state, is_windows, obstacle):
+    assert InstanceDetails(state=state, is_windows=is_windows).login_obstacle == obstacle
+
+
+DENIAL = IamDenial("cloudhsm:DescribeClusters denied")
+
+
+def world_with_regions(own_error, *answers):
+    """Each further region answers with an error, or with a list of clusters."""
+    world = World(plane=FakePlane())
+    world.plane.error = own_error
+    planes = {}
+    for number, answer in enumerate(answers, 1):
+        plane = FakePlane(*answer) if isinstance(answer, list) else FakePlane()
+        plane.error = None if isinstance(answer, list) else answer
+        planes[f"us-west-{number}"] = plane
+    world.aws.regions = lambda: list(planes)
+    world.aws.plane_in = lambda region, _: planes[region]
+    return world
+
+
+@pytest.mark.parametrize("own_error", [DENIAL, Unreachable("no such endpoint")])
+def test_the_search_goes_past_a_region_that_cannot_be_read(own_error):
+    world = world_with_regions(own_error, Denied(UNKNOWN_CREDENTIALS), [three_hsms()])
+    search = search_regions(world.hsmctl())
+    assert list(search.clusters) == ["us-west-2"]
+    assert search.unread.startswith(world.plane.region)
+    assert "us-west-1" not in search.unread
+
+
+@pytest.mark.parametrize(
+    ("own_region", "options", "answers", "says"),
+    [
+        ("", "", [Denied(UNKNOWN_CREDENTIALS), Unreachable("slow"), Denied("AWS session expired")], "expired"),
+        ("", "", [Denied("no AWS credentials")], "no AWS credentials"),
+        ("eu-central-1", "", [DENIAL], "DescribeClusters denied"),
+        ("eu-central-1", "", [[]], "those that could be read"),
+        ("", "--region eu-central-1", [], "DescribeClusters denied"),
+    ],
+)
+def test_a_context_that_cannot_work_is_not_saved(tmp_path, own_region, options, answers, says):
+    environ = {"HOME": str(tmp_path), "AWS_REGION": own_region}
+    world = world_with_regions(DENIAL, *answers)
+    ran = hsmctl(world, "config", "setup", *options.split(), folder=tmp_path, environ=environ)
+    assert says in ran.err
+    assert not read(tmp_path / "config.toml")

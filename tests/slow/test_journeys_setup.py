@@ -10,6 +10,7 @@ _MOST_ANSWERS = 8
 _ALL_KEYS = r"No differences found in all \d+ keys of 2 crypto users"
 _ANSWERS = (
     (r"Which can hsmctl log in to\? \[app1\]", ""),
+    (r"without a login\? \[all\]", ""),
     ("password of ops_cu", "file:~/.local/state/hsmctl/lab/secrets/ops_cu"),
     ("locking ops_cu", ""),
     ("password of billing", "file:billing.pin"),

@@ -10,6 +10,7 @@ import click
 
 from hsmctl.app.setup.dialog import Answers, Question
 from hsmctl.app.setup.service import Setup, SetupResult
+from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Interrupted, UsageError
 from hsmctl.base.marks import Mark
@@ -36,7 +37,8 @@ class TerminalDialog:
             self._out.say(line)
         try:
             self._out.prompt(question.prompt)
-            line = sys.stdin.buffer.readline().decode(errors="replace")
+            with alarm_paused():
+                line = sys.stdin.buffer.readline().decode(errors="replace")
         except KeyboardInterrupt:
             line = ""
         if not line:
@@ -56,7 +58,7 @@ class TerminalDialog:
     "setup",
     "hsmctl config setup",
     "hsmctl config setup --profile prod --host app1 --password-source billing=ssm:/hsm/billing --test-passwords",
-    limit="",
+    limit="1h",
     repeats=True,
     chooses_context=True,
 )
@@ -66,7 +68,14 @@ class TerminalDialog:
     "hosts",
     multiple=True,
     metavar="HOST[=SSH-NAME]",
-    help="Client host to log in to: its Name tag, instance or SSH name, or local; repeatable.",
+    help="Client host to log in to: its Name tag, instance or SSH name, local, or all; repeatable.",
+)
+@click.option(
+    "--record-host",
+    "recorded_hosts",
+    multiple=True,
+    metavar="HOST",
+    help="Host to record without a login, for its network path: its Name tag or instance, or all; repeatable.",
 )
 @click.option(
     "--password-source",
@@ -97,6 +106,7 @@ def setup(
     *,
     clusters: tuple[str, ...],
     hosts: tuple[str, ...],
+    recorded_hosts: tuple[str, ...],
     sources: tuple[str, ...],
     test_passwords: bool | None,
     allow_changes: bool,
@@ -118,6 +128,7 @@ def setup(
     answers = Answers(
         clusters=clusters,
         hosts=hosts,
+        recorded_hosts=recorded_hosts,
         ssh_config=ssh_config,
         cli=cli,
         config_folder=config_folder,

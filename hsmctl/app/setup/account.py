@@ -8,14 +8,13 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, count
 
-from hsmctl.app.setup.dialog import Question
+from hsmctl.app.setup.dialog import ALL, Question
 from hsmctl.app.setup.draft import Conversation, title
-from hsmctl.aws.cluster import Cluster, ClusterState, called
+from hsmctl.app.setup.regions import existing_clusters, search_regions
+from hsmctl.aws.cluster import called
 from hsmctl.base.aws_profiles import AwsProfile, described_profiles
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each_within
 from hsmctl.base.loopback import is_loopback
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags, Settings
@@ -34,8 +33,6 @@ from hsmctl.base.settings.loader import (
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.text_format import counted, some
 from hsmctl.connection import Connection
-
-_REGION_SECONDS = 20.0
 
 
 class AccountSetup:
@@ -67,12 +64,12 @@ class AccountSetup:
             raise UsageError("the lab", "its context is complete", "to rehearse on it, see hsmctl lab context")
         if name and name not in self._contexts:
             check_context_name(name)
-        connection = self._signed_in(name)
+        connection = self._first_connection(name)
         context = connection.context
         if not (context.region and (self._flags.region or context.name in self._contexts)):
             connection = self._in_region_with_clusters(connection)
         if not context.name and (existing := self._with(profile=context.profile, region=connection.context.region)):
-            connection = self._tested(existing)
+            connection = self._sign_in(existing)
         context = replace(connection.context, name=connection.context.name or self._new_name(connection.context))
         account_id = connection.account.caller().account
         self._conversation.dialog.tell(Mark.REPORTED, f"Signed in to account {account_id}, {context.region}")
@@ -83,14 +80,14 @@ class AccountSetup:
         connection.use_settings(settings)
         return connection
 
-    def _signed_in(self, name: str) -> Connection:
+    def _first_connection(self, name: str) -> Connection:
         """A connection whose credentials work: that of the context that is meant, or one for a profile."""
         if existing := self._existing(name):
-            return self._tested(existing)
+            return self._sign_in(existing)
         usual = self._environ.get("AWS_PROFILE", "")
         if self._flags.profile or self._flags.region or self._has_no_choice(usual):
             only_profile = next(iter(self._profiles)) if self._has_one_profile(usual) else None
-            return self._tested(self._for_profile(name, self._flags.profile or usual or only_profile))
+            return self._sign_in(self._for_profile(name, self._flags.profile or usual or only_profile))
         connections: list[Connection] = []
         question = Question(
             text="AWS profile",
@@ -99,7 +96,7 @@ class AccountSetup:
         )
 
         def sign_in(profile: str) -> None:
-            connections.append(self._tested(self._for_profile(name, profile)))
+            connections.append(self._sign_in(self._for_profile(name, profile)))
 
         given = "" if self._conversation.dialog.can_ask or "default" not in self._profiles else "default"
         if not self._conversation.insist(question, sign_in, given):
@@ -159,7 +156,7 @@ class AccountSetup:
         fix = "if it is a lab, add --emulator; else unset AWS_ENDPOINT_URL and the profile's endpoint_url"
         raise UsageError(f"the AWS endpoint {endpoint}", "it is localhost", fix)
 
-    def _tested(self, context: Context) -> Connection:
+    def _sign_in(self, context: Context) -> Connection:
         connection = self._connect(settings_for(context, Flags(), self._environ))
         connection.account.keep_answers()
         if context.region:
@@ -167,27 +164,30 @@ class AccountSetup:
         return connection
 
     def _in_region_with_clusters(self, connection: Connection) -> Connection:
-        """The same connection if its region has a cluster, else one in the region that has some."""
+        """The same connection if its region has a cluster, else one in the region that has some.
+
+        Raises:
+            HsmctlError: no region could be read, or none was chosen.
+        """
         context = connection.context
-        try:
-            if context.region and connection.account.clusters():
-                return connection
-        except HsmctlError:  # it is reported when the clusters are chosen
-            return connection
-        found = _clusters_by_region(connection)
-        region = context.region
-        if len(found) == 1:
-            (region,) = found
-        elif found or not region:
-            choices = {name: some([title(cluster) for cluster in clusters]) for name, clusters in found.items()}
-            question = Question(text="AWS region", choices=choices, default=next(iter(found), ""))
+        search = search_regions(connection)
+        if unread := search.unread:
+            self._conversation.dialog.tell(Mark.UNREADABLE, f"Could not look for clusters in {unread}")
+        region = None if context.region in search.errors else context.region
+        if len(search.clusters) == 1:
+            (region,) = search.clusters
+        elif search.clusters or not region:
+            choices = {name: some(list(map(title, clusters))) for name, clusters in search.clusters.items()}
+            question = Question(text="AWS region", choices=choices, default=next(iter(choices), ""))
             region = self._conversation.ask(question) or region
         if not region:
-            why = f"there are clusters in {some(list(found))}" if found else "no cluster was found in any"
+            why = "no cluster was found in those that could be read" if unread else "no cluster was found in any"
+            if search.clusters:
+                why = f"there are clusters in {some(list(search.clusters))}"
             raise UsageError("no AWS region", why, "choose one with --region")
         if region == context.region:
             return connection
-        return self._tested(replace(context, region=region))
+        return self._sign_in(replace(context, region=region))
 
     def _new_name(self, context: Context) -> str:
         """A free name after the profile."""
@@ -199,9 +199,12 @@ class AccountSetup:
     def _chosen_clusters(self, connection: Connection) -> Sequence[str]:
         """The new value of `clusters`; empty if it stays. A context without it has all, also those made later."""
         conversation = self._conversation
+        is_new = connection.context.name not in self._contexts
         try:
-            clusters = [cluster for cluster in connection.account.described() if _exists(cluster)]
+            clusters = existing_clusters(connection.account.described())
         except HsmctlError as error:
+            if is_new:  # such a context could not work, so it is not saved
+                raise
             conversation.omit(f"The clusters could not be listed: {error}", error.hint)
             conversation.has_failed = True
             return ()
@@ -212,7 +215,6 @@ class AccountSetup:
         sizes = {cluster.cluster_id: counted(len(cluster.active_hsms), "HSM") for cluster in clusters}
         names = some([f"{title(cluster)} ({sizes[cluster.cluster_id]})" for cluster in clusters])
         conversation.dialog.tell(Mark.REPORTED, f"{counted(len(clusters), 'cluster')} found: {names}")
-        is_new = connection.context.name not in self._contexts
         included = connection.context.clusters
         others = [cluster for cluster in clusters if cluster.cluster_id not in included]
         chosen = [called(text, clusters).cluster_id for text in conversation.answers.clusters]
@@ -220,15 +222,12 @@ class AccountSetup:
             question = Question(
                 text="Which clusters does this context get?",
                 choices={cluster.cluster_id: cluster.name for cluster in others},
-                default="all" if is_new else "",
+                default=ALL if is_new else "",
                 several=True,
             )
 
             def choose(answer: str) -> None:
-                if answer == "all":
-                    chosen.extend(question.choices)
-                else:
-                    chosen.extend([called(text, clusters).cluster_id for text in answer.split(",")])
+                chosen.extend([called(text, clusters).cluster_id for text in answer.split(",")])
 
             conversation.insist(question, choose)
         if included:
@@ -255,20 +254,3 @@ class AccountSetup:
             if saved is None and not file.default_context:
                 file.set_default(context.name)
             file.set(context.name, settings)
-
-
-def _exists(cluster: Cluster) -> bool:
-    return cluster.state is not ClusterState.DELETED
-
-
-def _clusters_by_region(connection: Connection) -> dict[str, list[Cluster]]:
-    """The regions that have clusters; one that does not answer is left out."""
-    aws = connection.aws
-    regions = [region for region in aws.regions() if region != connection.context.region]
-    found = {}
-    for region, outcome in each_within(
-        regions, lambda name: aws.plane_in(name, 1).clusters(()), clock=connection.clock, seconds=_REGION_SECONDS
-    ):
-        if not isinstance(outcome, Failed) and (clusters := list(filter(_exists, outcome.value))):
-            found[region] = clusters
-    return dict(sorted(found.items()))

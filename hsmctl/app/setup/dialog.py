@@ -9,9 +9,10 @@ from typing import Protocol
 
 from hsmctl.base.marks import Mark
 
+ALL = "all"
 SKIP = "skip"
 YES = "yes"
-_MOST_LISTED = 20
+MOST_LISTED = 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +27,7 @@ class Question:
     choices: Mapping[str, str] = field(default_factory=dict)
     """Proposed answers with their descriptions; each can be chosen by its number."""
     several: bool = False
-    """Whether it takes several answers, separated by commas or spaces."""
+    """Whether it takes several answers, separated by commas or spaces, and `all` for every choice."""
     is_yes_or_no: bool = False
 
     @property
@@ -39,7 +40,7 @@ class Question:
     @property
     def introduction(self) -> list[str]:
         """The lines above the prompt."""
-        listed = list(self.choices.items())[:_MOST_LISTED]
+        listed = list(self.choices.items())[:MOST_LISTED]
         width = max((len(value) for value, _ in listed), default=0)
         lines = [self.about] if self.about else []
         lines += [f"{number:>3}  {value:<{width}}  {says}".rstrip() for number, (value, says) in enumerate(listed, 1)]
@@ -54,9 +55,12 @@ class Question:
             return YES if typed.lower() in ("y", YES) else ""
         if typed.lower() == SKIP:
             return ""
-        by_number = {str(number): value for number, value in enumerate(self.choices, 1)}
-        words = typed.replace(",", " ").split() if self.several else [typed]
-        return ",".join(word if word in self.choices else by_number.get(word, word) for word in words)
+        meanings = {str(number): value for number, value in enumerate(self.choices, 1)}
+        words = [typed]
+        if self.several:
+            meanings[ALL] = ",".join(self.choices)
+            words = typed.replace(",", " ").split()
+        return ",".join(word if word in self.choices else meanings.get(word.lower(), word) for word in words)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,7 +69,9 @@ class Answers:
 
     clusters: tuple[str, ...] = ()
     hosts: tuple[str, ...] = ()
-    """Each is `HOST`, or `HOST=SSH-NAME` for a host that AWS names differently."""
+    """Each is `HOST`, `all`, or `HOST=SSH-NAME` for a host that AWS names differently."""
+    recorded_hosts: tuple[str, ...] = ()
+    """The hosts to record without a login, or `all`."""
     ssh_config: Path | None = None
     cli: str = ""
     config_folder: str = ""

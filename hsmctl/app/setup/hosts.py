@@ -13,14 +13,14 @@ from itertools import chain
 from pathlib import Path
 
 from hsmctl.access.key_packages import KeyPackages
-from hsmctl.app.setup.dialog import Question
+from hsmctl.app.setup.dialog import ALL, MOST_LISTED, Question
 from hsmctl.app.setup.draft import Conversation, Draft, title
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, explained
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import atomic_writer
-from hsmctl.base.settings.hints import FILE, HOST, config_set, settings_of
+from hsmctl.base.settings.hints import FILE, HOST, INSTANCE, NAME, config_set, set_client, settings_of
 from hsmctl.base.text_format import counted, some
 from hsmctl.cluster.io.cluster_ca import CustomerCas, certificates_only, fingerprint, issuing_ca
 from hsmctl.host.io.ssh_aliases import SshAliases, overlooked_config
@@ -45,6 +45,7 @@ class _Candidate:
     address: str = ""
     destination: str = ""
     """What ssh knows it as; empty if that must be asked."""
+    login_obstacle: str = ""
 
 
 class HostSetup:
@@ -76,15 +77,24 @@ class HostSetup:
                 self._tell(Mark.BAD, f"{name}: {error}", error.hint)
         self._known_ids = {cluster.cluster_id for served in self._served.values() for cluster in served}
         aliases = SshAliases(self._draft.context.ssh_config or overlooked_config())
-        found = {cluster.cluster_id: self._candidates(cluster, aliases) for cluster in self._clusters}
-        for text in self._conversation.answers.hosts:
-            candidate = _chosen(text, chain.from_iterable(found.values()))
-            self._add(replace(candidate, destination=candidate.destination or candidate.address), [])
-        if not self._conversation.answers.hosts:
+        answers = self._conversation.answers
+        candidates = {cluster.cluster_id: self._candidates(cluster, aliases) for cluster in self._clusters}
+        every_candidate = list(dict.fromkeys(chain.from_iterable(candidates.values())))
+        for text in answers.hosts:
+            chosen = self._possible_logins(every_candidate) if text == ALL else [_chosen(text, every_candidate)]
+            for candidate in chosen:
+                admitting = [cluster for cluster in self._clusters if candidate in candidates[cluster.cluster_id]]
+                self._add(replace(candidate, destination=candidate.destination or candidate.address), admitting)
+        if not answers.hosts:
             for cluster in self._clusters:
-                self._offer(cluster, found[cluster.cluster_id])
+                self._offer_logins(cluster, candidates[cluster.cluster_id])
         for cluster in self._clusters:
             self._finish(cluster)
+        for text in answers.recorded_hosts:
+            if text != ALL and not _chosen(text, every_candidate).source:
+                self._conversation.fail(_not_admitted(text))
+        for cluster in self._clusters:
+            self._offer_to_record(cluster, candidates[cluster.cluster_id])
 
     def speaker(self, cluster: Cluster) -> str:
         """The host that is connected to the cluster; empty if there is none."""
@@ -115,21 +125,31 @@ class HostSetup:
         if is_unique and host.name != LOCAL and _PLAIN_NAME.fullmatch(host.name):
             names.insert(0, host.name)
         destination = aliases.name_of(names)
+        taken = {entry.name for entry in self._draft.context.clients}
+        candidate = _Candidate(
+            name=host.name if host.name in names and host.name not in taken else host.instance_id,
+            source=host.instance_id,
+            address=host.address,
+            destination=destination,
+            login_obstacle=host.login_obstacle,
+        )
         for entry in self._draft.context.clients:
             is_its_host = entry.host and entry.host in (destination, *names) and not entry.source
             if is_its_host or entry.source in (host.instance_id, host.interface_id, host.address):
-                source = entry.source or host.instance_id
-                return _Candidate(name=entry.name, source=source, address=host.address, destination=destination)
-        taken = {entry.name for entry in self._draft.context.clients}
-        name = host.name if host.name in names and host.name not in taken else host.instance_id
-        return _Candidate(name=name, source=host.instance_id, address=host.address, destination=destination)
+                return replace(candidate, name=entry.name, source=entry.source or host.instance_id)
+        return candidate
 
-    def _offer(self, cluster: Cluster, found: Sequence[_Candidate]) -> None:
-        candidates = [candidate for candidate in found if candidate.name not in self._connection.consoles.names()]
+    def _possible_logins(self, candidates: Sequence[_Candidate]) -> list[_Candidate]:
+        """Those of the hosts that have no login yet, and can get one."""
+        logins = self._connection.consoles.names()
+        return [candidate for candidate in candidates if candidate.name not in logins and not candidate.login_obstacle]
+
+    def _offer_logins(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> None:
+        candidates = self._possible_logins(admitted)
         if self.speaker(cluster) and not candidates:
             return
         choices = {candidate.name: _description(candidate) for candidate in candidates}
-        about = f"These hosts are allowed to reach {title(cluster)}. You can also type [USER@]HOST as for ssh."
+        about = f"These hosts are allowed to reach {title(cluster)}. You can also type all, or [USER@]HOST as for ssh."
         question = Question(
             text="Which can hsmctl log in to?",
             about=about,
@@ -141,10 +161,66 @@ class HostSetup:
             about = f"Users and keys are read through a host with cloudhsm-cli. None was found for {title(cluster)}."
             question = Question(text=f"SSH name of such a host, or {LOCAL}", about=about, several=True)
         while answer := self._conversation.ask(question):
-            are_found = [self._add_typed(_chosen(text, candidates), cluster) for text in answer.split(",") if text]
+            are_found = [self._add_typed(_chosen(text, admitted), cluster) for text in answer.split(",") if text]
             if all(are_found) and self.speaker(cluster):
                 return
             question = replace(question, default="")
+
+    def _offer_to_record(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> None:
+        """Offer to make the remaining instances clients without a login, so that their network paths are checked."""
+        conversation = self._conversation
+        others = self._unrecorded(cluster, admitted)
+        if not others:
+            return
+
+        def record(answer: str) -> None:
+            names = answer.split(",")
+            for name in names:
+                if not _chosen(name, admitted).source:
+                    raise _not_admitted(name)
+            sources = {_chosen(name, admitted).source for name in names}
+            if chosen := [candidate for candidate in others if candidate.source in sources]:
+                self._record(chosen, [cluster])
+                says = f"Recorded {some([candidate.name for candidate in chosen])} without a login"
+                self._tell(Mark.REPORTED, f"{says}, for checks of the network path to {title(cluster)}")
+
+        question = Question(
+            text="Which shall be recorded without a login?",
+            about=f"These hosts may also reach {title(cluster)}. Record your own, to have their network paths checked.",
+            choices={candidate.name: _description(candidate) for candidate in others},
+            default=ALL if cluster.cluster_id not in self._known_ids and len(others) <= MOST_LISTED else "",
+            several=True,
+        )
+        given = conversation.answers.recorded_hosts
+        if not given:
+            conversation.insist(question, record)
+        elif names_here := [text for text in given if text == ALL or _chosen(text, others).source]:
+            record(question.answer(",".join(names_here)))
+        left_out = [candidate.name for candidate in self._unrecorded(cluster, others)]
+        if left_out and not conversation.dialog.can_ask:
+            says = f"Not recorded, so their network paths to {title(cluster)} are not checked: {some(left_out)}"
+            self._tell(Mark.UNPROVEN, says, self._again({"--record-host": ALL}))
+
+    def _unrecorded(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> list[_Candidate]:
+        """The instances that are no clients of the cluster; of one with a login it is known which cluster it serves."""
+        logins = self._connection.consoles.names()
+        own_names = {entry.name for entry in self._connection.context_of(cluster).clients}
+        known = [entry for entry in self._draft.context.clients if entry.name in own_names or entry.name in logins]
+        sources = {entry.source for entry in known}
+        names = {entry.name for entry in known if not entry.source}
+        return [host for host in admitted if host.source and host.source not in sources and host.name not in names]
+
+    def _record(self, hosts: Sequence[_Candidate], clusters: Sequence[Cluster]) -> None:
+        """Save hosts without a login. Every cluster gets its own list first, so that no other one inherits them."""
+        if clusters:
+            self._assign([], self._connection.account.clusters())
+        sources = {entry.name: entry.source for entry in self._draft.context.clients if entry.source}
+        new_sources = {}
+        for host in hosts:
+            has_namesake = sources.get(host.name, host.source) != host.source
+            new_sources[host.source if has_namesake else host.name] = host.source
+        self._draft.save({f"clients.{name}.source": source for name, source in new_sources.items()})
+        self._assign(list(new_sources), clusters)
 
     def _add_typed(self, candidate: _Candidate, cluster: Cluster) -> bool:
         """Returns False for a name that neither AWS nor ssh knows; nothing is kept of it, because it may be a typo."""
@@ -159,7 +235,7 @@ class HostSetup:
             self._conversation.fail(error)
             self._draft.drop()
             return False
-        self._assign(candidate.name, self._served[candidate.name] or [cluster])
+        self._assign([candidate.name], self._served[candidate.name] or [cluster])
         return True
 
     def _add(self, candidate: _Candidate, meant_for: Sequence[Cluster]) -> None:
@@ -168,12 +244,11 @@ class HostSetup:
             return
         question = Question(text=f"SSH name of {candidate.name}", default=candidate.address)
         if self._conversation.insist(question, partial(self._add_with_login, candidate), candidate.destination):
-            self._assign(candidate.name, self._served[candidate.name] or meant_for)
+            self._assign([candidate.name], self._served[candidate.name] or meant_for)
             return
         self._draft.drop()
         if candidate.source:
-            self._draft.save({f"clients.{candidate.name}.source": candidate.source})
-            self._assign(candidate.name, meant_for)
+            self._record([candidate], meant_for)
             fix = self._again({"--host": Blank(f"{candidate.name}={HOST}")})
             self._conversation.omit(f"Without a login, only the network path of {candidate.name} is checked", fix)
 
@@ -242,12 +317,12 @@ class HostSetup:
             else:
                 self._tell(Mark.PARTIAL, f"{says} of {title(cluster)}", check)
 
-    def _assign(self, name: str, clusters: Sequence[Cluster]) -> None:
-        """List a host in the sections of its clusters. A new list keeps the hosts that the cluster has had."""
+    def _assign(self, hosts: Sequence[str], clusters: Sequence[Cluster]) -> None:
+        """List hosts in the sections of their clusters. A new list keeps the hosts that the cluster has had."""
         before = {cluster.cluster_id: self._hosts_of(cluster) for cluster in clusters}
         for cluster in clusters:
             if section := self._draft.section(cluster):
-                names = dict.fromkeys((*before[cluster.cluster_id], name))
+                names = dict.fromkeys((*before[cluster.cluster_id], *hosts))
                 self._draft.save({"clients": json.dumps(list(names))}, section)
 
     def _hosts_of(self, cluster: Cluster) -> list[str]:
@@ -266,7 +341,7 @@ class HostSetup:
             self._conversation.omit(says, self._again({"--host": HOST}))
             return
         if host not in self._connection.host_names(cluster):
-            self._assign(host, self._served[host])
+            self._assign([host], self._served[host])
         try:
             self._record_ca(cluster, host)
         except HsmctlError as error:
@@ -313,7 +388,13 @@ def _description(candidate: _Candidate) -> str:
     if candidate.name == LOCAL:
         return "this machine"
     ssh = f"ssh {candidate.destination}" if candidate.destination else ""
-    return "  ".join(word for word in (candidate.source, candidate.address, ssh) if word and word != candidate.name)
+    words = (candidate.source, candidate.address, candidate.login_obstacle or ssh)
+    return "  ".join(word for word in words if word and word != candidate.name)
+
+
+def _not_admitted(name: str) -> UsageError:
+    fix = "choose a host that was found, or name its instance: " + set_client(NAME, source=INSTANCE)
+    return UsageError(name, "it is not among the instances that may reach the HSMs", fix)
 
 
 def _chosen(text: str, candidates: Iterable[_Candidate]) -> _Candidate:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
@@ -25,6 +25,23 @@ if TYPE_CHECKING:
     from botocore.client import BaseClient
 
 _PAGE_TOKEN_NAMES = ("NextToken", "nextToken")
+_INSTANCE_FIELDS = frozenset({"InstanceId", "Tags", "Key", "Value", "State", "Name", "Platform"})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InstanceDetails:
+    """What EC2 says about an instance besides its network; the texts are empty if that is not known."""
+
+    name: str = ""
+    state: str = ""
+    is_windows: bool = False
+
+    @property
+    def login_obstacle(self) -> str:
+        """Why hsmctl cannot run commands there, in one word; empty if nothing is known against it."""
+        if self.is_windows:
+            return "Windows"
+        return "" if self.state in ("running", "pending") else self.state
 
 
 class AwsNetwork(Service):
@@ -44,20 +61,23 @@ class AwsNetwork(Service):
         """The whole answer, all its pages, or the reason why there is none; ids that are unknown are left out."""
         return self._read(query, OPERATIONS[query.kind])
 
-    def instance_names(self, region: str, instance_ids: Sequence[str]) -> dict[str, str] | NetworkFailure:
-        """The Name tags of instances by id. `read` drops all tags, because snapshots are passed on."""
+    def instances(self, region: str, instance_ids: Sequence[str]) -> dict[str, InstanceDetails] | NetworkFailure:
+        """The details of instances by id. `read` drops all tags, because snapshots are passed on."""
         kind = NetworkKind.INSTANCES
         query = NetworkQuery(kind=kind, region=region, select_by=SelectBy.BY_ID, values=tuple(instance_ids))
-        answer = self._read(query, replace(OPERATIONS[kind], kept=frozenset({"InstanceId", "Tags", "Key", "Value"})))
+        answer = self._read(query, replace(OPERATIONS[kind], kept=_INSTANCE_FIELDS))
         if isinstance(answer, NetworkFailure):
             return answer
-        instances = [row_of(row, kind) for row in answer.rows]
-        return {
-            instance.need("InstanceId"): tag.text("Value")
-            for instance in instances
-            for tag in instance.rows("Tags")
-            if tag.text("Key") == "Name"
-        }
+        details = {}
+        for row in answer.rows:
+            instance = row_of(row, kind)
+            tags = {tag.text("Key"): tag.text("Value") for tag in instance.rows("Tags")}
+            details[instance.need("InstanceId")] = InstanceDetails(
+                name=tags.get("Name", ""),
+                state=instance.row("State").text("Name"),
+                is_windows=instance.text("Platform").lower() == "windows",
+            )
+        return details
 
     def _read(self, query: NetworkQuery, source: AwsOperation) -> NetworkAnswer | NetworkFailure:
         try:
