@@ -11,20 +11,19 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from support import fork_server
 from support.suggested_commands import watch_suggestions
+from support.suite.surroundings import reset_surroundings
 
 from hsmctl.lab_client.io import lab_program
 from hsmctl.token.io import agent_channel
 
-pytest_plugins = ["slow.plugin"]
+pytest_plugins = ["slow.plugin", "support.suite.selection", "support.suite.time_limit"]
 
 settings.register_profile("random", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
 settings.register_profile("hsmctl", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile("hsmctl")
 providers.is_local_module_file = lambda _: False  # or each process parses all our source for constants to try
 gc.set_threshold(200_000, 20, 20)  # a terminal UI alone is some ten thousand objects
-os.environ["MOTO_EC2_LOAD_DEFAULT_AMIS"] = "false"  # seconds for each emulated EC2, and no test starts an image
-for name in ("HSMCTL_CONFIG", "HSMCTL_CONTEXT", "HSMCTL_LAB_HOME", "HSMCTL_SHARED_STATE", "AWS_PROFILE", "NO_COLOR"):
-    os.environ.pop(name, None)  # the caller's choices are not those of the tests
+reset_surroundings()
 take_suggestion_faults = watch_suggestions()
 
 LONGEST = ("recorded/", "test_packaging", "test_every_", "_live.py", "tests/lab/", "screens/", "host/", "key/")

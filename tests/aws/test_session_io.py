@@ -213,15 +213,22 @@ def test_reads_are_retried_and_changes_are_sent_once(emulated: EmulatedAws) -> N
     assert emulated.answer_calls == aws.requests == 3, "every try is counted"
 
 
-def test_a_silent_service_fails_within_the_time_limit() -> None:
+def test_a_silent_service_fails_within_the_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    waits = []
+
+    def set_timeout(connection: socket.socket, seconds: float) -> None:
+        waits.append(seconds)
+        socket.SocketType.settimeout(connection, seconds)
+
+    monkeypatch.setattr(socket.socket, "settimeout", set_timeout)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         aws = Aws(region=REGION, endpoint_url=url, access_key_id=KEY_ID, secret_access_key=Secret("x"), time_limit=1.0)
         for read in (aws.plane.clusters, aws.plane.backups, aws.identity().caller):
-            began = time.monotonic()
             with pytest.raises(Unreachable, match=r"Read timeout|timed out"):
                 read()
-            assert time.monotonic() - began < 4
+    assert max(waits) <= 1.0
+    assert aws.requests <= 3, "there is no time for a second try"
 
 
 def test_a_time_limit_can_be_extended_but_not_shortened() -> None:

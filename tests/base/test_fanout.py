@@ -40,13 +40,11 @@ def test_a_hanging_target_fails_at_the_deadline_after_the_others_finished() -> N
 
     began = time.monotonic()
     outcomes = dict(each(["hangs", "a", "b"], work, clock=CLOCK, deadline=began + 0.2))
-    took = time.monotonic() - began
-    release.set()
+    release.set()  # only now, so the outcomes cannot have waited for it
 
     assert outcomes["a"] == Ok("a")
     assert isinstance(outcomes["hangs"], Failed)
     assert isinstance(outcomes["hangs"].error, Unreachable)
-    assert took < 10
 
 
 def test_an_unexpected_error_is_raised() -> None:

@@ -176,12 +176,11 @@ def test_a_host_name_never_becomes_an_option_or_a_command(tmp_path: Path, host: 
 
 def test_an_ssh_that_hangs_is_given_up_at_the_deadline(tmp_path: Path) -> None:
     program = tmp_path / "ssh"
-    program.write_text("#!/bin/sh\nexec sleep 60\n")
+    program.write_text("#!/bin/sh\nexec sleep infinity\n")
     program.chmod(0o700)
     began = time.monotonic()
     with pytest.raises(Unreachable, match="timed out"):
         SshConfig(None, os.fspath(program)).settings(SshAddress(host="app1"), began + 0.2)
-    assert time.monotonic() - began < 20
 
 
 def test_an_ssh_that_cannot_be_started_is_named(tmp_path):

@@ -16,6 +16,7 @@ import paramiko
 import pytest
 from support.host.sshd import USER, Sshd, make_key, prepared, public, running
 from support.lab.hsm_port import PORT, babble, black_hole, listening, new_address
+from support.suite.time_limit import ENDLESS
 
 from hsmctl.base.errors import Conflict, Denied, ExitCode, Unreachable, UsageError
 from hsmctl.host.client_host import ClientHost, CommandResult
@@ -91,11 +92,13 @@ def test_a_command_that_is_not_there_says_so(host: ClientHost) -> None:
     assert b"no-such-command" in finished.stderr
 
 
-def test_a_command_that_hangs_is_given_up_at_the_deadline_and_the_host_remains(host: ClientHost) -> None:
-    began = time.monotonic()
+def test_a_command_that_hangs_is_given_up_at_the_deadline_and_the_host_remains(
+    host: ClientHost, tmp_path: Path
+) -> None:
+    released = tmp_path / "released"
     with pytest.raises(Unreachable, match="timed out"):
-        host.run(["sleep", "10"], b"", soon(0.3))
-    assert time.monotonic() - began < 8
+        host.run(["sh", "-c", 'until [ -e "$0" ]; do sleep 1; done', str(released)], b"", soon(0.3))
+    released.touch()
     assert host.run(["echo", "there"], b"", soon()).stdout == b"there\n"
 
 
@@ -441,13 +444,10 @@ def test_a_proxy_command_is_the_connection(tmp_path: Path) -> None:
 
 def test_a_proxy_command_that_fails_is_quoted(server: Sshd, tmp_path: Path) -> None:
     command = "sh -c 'echo TargetNotConnected: %h is not connected >&2; exit 254'"
-    began = time.monotonic()
-    with (
-        pytest.raises(Unreachable, match=r"TargetNotConnected: 127\.0\.0\.1 is not connected"),
-        connected(tmp_path, server, f"ProxyCommand {command}"),
-    ):
-        pass
-    assert time.monotonic() - began < PATIENCE * 0.8
+    (tmp_path / "ssh_config").write_text(server.client_config("app1", f"ProxyCommand {command}"))
+    machines = HostConnections({"app1": SshAddress(host="app1")}, tmp_path / "ssh_config")
+    with pytest.raises(Unreachable, match=r"TargetNotConnected: 127\.0\.0\.1 is not connected"):
+        machines.connect("app1", soon(ENDLESS))
 
 
 def test_a_server_that_says_nothing_is_given_up_at_the_deadline(server: Sshd, tmp_path: Path) -> None:
@@ -455,10 +455,8 @@ def test_a_server_that_says_nothing_is_given_up_at_the_deadline(server: Sshd, tm
         config = server.client_config("app1").replace(str(server.port), str(mute.getsockname()[1]))
         (tmp_path / "ssh_config").write_text(config)
         machines = HostConnections({"app1": SshAddress(host="app1")}, tmp_path / "ssh_config")
-        began = time.monotonic()
         with pytest.raises(Unreachable, match="app1 cannot be reached"):
             machines.connect("app1", soon(0.4))
-        assert time.monotonic() - began < 8
 
 
 def test_names_are_those_of_the_context_and_of_this_machine() -> None:
@@ -492,7 +490,6 @@ def test_96_parallel_opens_are_each_told_their_own_fate(tmp_path: Path) -> None:
 
         with ThreadPoolExecutor(96) as pool:
             assert dict(zip(mixed, pool.map(fate, mixed), strict=True)) == wanted
-        assert time.monotonic() - deadline < 4
 
 
 def test_a_route_that_is_missing_on_the_host_is_unreachable(server: Sshd, tmp_path: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import Counter
 from collections.abc import Sequence
 
@@ -130,15 +129,12 @@ def test_a_silent_hsm_only_loses_its_own_results() -> None:
     prober = FakeProber()
     prober.silent = {"hsm-5"}
     hosts = FakeHosts()
-    began = time.monotonic()
     answers = ask(hosts, prober, seconds=1.5)
-    took = time.monotonic() - began
-    prober.release.set()
+    prober.release.set()  # only now, so the answers cannot have waited for it
 
     failed = {pair: outcome for pair, outcome in answers.items() if isinstance(outcome, Failed)}
     assert {pair.target.hsm_id for pair in failed} == {"hsm-5"}
     assert all(isinstance(outcome.error, Unreachable) for outcome in failed.values())
-    assert took < 10
     assert hosts.closed() == set(CLIENTS)
 
 

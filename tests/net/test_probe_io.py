@@ -28,6 +28,7 @@ from support.lab.hsm_port import (
     tls,
 )
 from support.net.tls_files import Authority
+from support.suite.time_limit import ENDLESS
 
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.clock import SystemClock
@@ -172,32 +173,35 @@ def test_a_dropped_connection_is_tried_twice_and_then_timed_out(host: ClientHost
     with black_hole() as address:
         result = probe(host, address, limits=QUICK)
     assert (result.answer, result.losses) == (ProbeAnswer.TIMED_OUT, 2)
-    assert 0.6 <= time.monotonic() - began < 10
+    assert time.monotonic() - began >= 2 * QUICK.open
 
 
 @pytest.mark.parametrize("port", [black_hole, partial(listening, silence)], ids=["opening", "handshake"])
 def test_a_connection_cut_by_the_deadline_is_not_reported_as_timed_out(
     host: ClientHost, port: Callable[[], AbstractContextManager[str]]
 ) -> None:
-    prober = TlsProber(SystemClock(), None, ProbeLimits(open=30, handshake=30))
-    with port() as address:
-        began = time.monotonic()
-        with pytest.raises(Unreachable, match="time limit was too short"):
-            prober.probe(host, ProbeTarget(HSM, address, PORT), soon(0.3))
-    assert time.monotonic() - began < 20
+    prober = TlsProber(SystemClock(), None, ProbeLimits(open=ENDLESS, handshake=ENDLESS))
+    with port() as address, pytest.raises(Unreachable, match="time limit was too short"):
+        prober.probe(host, ProbeTarget(HSM, address, PORT), soon(0.3))
 
 
 def test_a_shell_on_the_host_tries_all_ports_at_once(host: ClientHost) -> None:
+    with black_hole() as lost:
+        targets = [ProbeTarget(HSM, lost, PORT)] * 32
+        too_soon_for_one_at_a_time = soon(len(targets) - 1)
+        prober = TlsProber(SystemClock(), None, ProbeLimits(open=1))
+        results = prober.probe_by_command(host, targets, too_soon_for_one_at_a_time)
+    assert {result.answer for result in results} == {ProbeAnswer.TIMED_OUT}
+
+
+def test_a_shell_on_the_host_gives_the_answer_of_each_port(host: ClientHost) -> None:
     with listening(silence) as opened, black_hole() as lost:
         targets = [ProbeTarget(HSM, address, PORT) for address in (lost, opened, new_address(), "255.255.255.255")]
-        began = time.monotonic()
         results = TlsProber(SystemClock(), None, ProbeLimits(open=1)).probe_by_command(host, targets, soon())
-        took = time.monotonic() - began
     answers = [ProbeAnswer.TIMED_OUT, ProbeAnswer.OPEN, ProbeAnswer.REFUSED, ProbeAnswer.UNREACHABLE]
     assert [result.answer for result in results] == answers
     assert [result.target for result in results] == targets
     assert {result.method for result in results} == {ProbeMethod.COMMAND}
-    assert took < ProbeLimits().open
 
 
 class Liar:

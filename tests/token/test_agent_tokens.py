@@ -136,11 +136,8 @@ class TokensContract(KeysContract):
         assert caught.value.ckr == "CKR_ATTRIBUTE_VALUE_INVALID"
 
     def test_a_silent_agent_ends_at_the_deadline(self, world: World) -> None:
-        start = time.monotonic()
         with pytest.raises(Unreachable, match="in time"), world.open("mute", seconds=SOON):
             pass
-
-        assert time.monotonic() - start < PATIENCE / 2
 
     def test_a_hanging_listing_ends_at_the_deadline(self, world: World) -> None:
         with pytest.raises(Unreachable, match="in time"), world.open("hangs", seconds=4 * SOON) as token:

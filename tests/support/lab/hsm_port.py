@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
-from itertools import count
 from pathlib import Path
 
 from cryptography import x509
@@ -22,18 +20,27 @@ from support.initialization.certificates import LIFE, Issuer, certificate, pem
 PORT = 2223
 Serve = Callable[[socket.socket], None]
 """What a listener does with a connection."""
-_numbers = count(2_000 * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 60_000)
+
+
+def _reserved_addresses() -> Iterator[str]:
+    """The addresses of those networks 127.253.N.0/24 that this process can reserve, by binding their last address."""
+    for network in range(256):
+        with socket.socket() as reservation:
+            try:
+                reservation.bind((f"127.253.{network}.254", PORT))
+            except OSError:  # another process has it
+                continue
+            reservation.detach()  # it stays open until this process ends
+        for host in range(1, 254):
+            yield f"127.253.{network}.{host}"
+
+
+_addresses = _reserved_addresses()
 
 
 def new_address() -> str:
-    """A loopback address without a listener, which neither a lab nor another process of this test run uses."""
-    number = next(_numbers)
-    address = f"127.253.{number // 250}.{number % 250 + 1}"
-    try:
-        socket.create_server((address, PORT)).close()
-    except OSError:  # another test run uses it
-        return new_address()
-    return address
+    """A loopback address without a listener, which neither a lab nor any other test process uses."""
+    return next(_addresses)
 
 
 def certified(path: Path, organization: str, common_name: str, issuer: Issuer | None = None) -> Path:

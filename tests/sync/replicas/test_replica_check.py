@@ -132,14 +132,11 @@ def test_the_others_are_judged_in_time_though_one_replica_never_answers() -> Non
     here = world.World()
     tokens = here.tokens = Telling({HSMS[0]: [], HSMS[1]: [seed_keys()[1:]]})
     connection = here.hsmctl()
-    clock = connection.clock = SystemClock()
-    began = clock.monotonic()
+    connection.clock = SystemClock()
     report = connection.use(ReplicaChecks).check(
         connection.replicas(connection.account.only(None)), Memory(), seconds=1.5
     )
-    took = clock.monotonic() - began
-    tokens.stuck.set()
+    tokens.stuck.set()  # only now, so the report cannot have waited for it
 
-    assert took < 10
     assert report.verdict is SyncVerdict.NOT_IN_SYNC
     assert report.differences[0].cells == (Cell.UNREADABLE, Cell.MISSING, Cell.REPORTED)

@@ -1,0 +1,80 @@
+"""The run of the tests always ends, leaves nothing behind, and does not depend on how it was started."""
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from support.suite.selection import FOUR_JOBS, LEFT_OUT, TESTS
+
+ENVIRONMENT = {"PATH": os.defpath, "PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+CONTAINED = (sys.executable, "-m", "support.suite.contained_run")
+HANGING_TESTS = """
+import signal, subprocess, threading, pytest
+
+@pytest.fixture(scope="module")
+def shared_server():
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as server:
+        yield server
+
+def wait_in_a_thread():
+    threading.Event().wait()
+
+def test_before(shared_server):
+    threading.Thread(target=wait_in_a_thread, daemon=True).start()
+
+@pytest.mark.time_limit(1)
+def test_that_hangs():
+    signal.signal(signal.SIGALRM, signal.SIG_IGN)
+    global child
+    child = subprocess.Popen(["sleep", "infinity"])
+    child.wait()
+
+def test_after(shared_server):
+    assert child.wait() == -signal.SIGKILL
+    assert shared_server.poll() is None
+"""
+
+
+def test_a_test_that_hangs_fails_by_name_and_the_run_goes_on(tmp_path):
+    (tmp_path / "test_example.py").write_text(HANGING_TESTS)
+    command = [sys.executable, "-m", "pytest", "-p", "support.suite.time_limit"]
+    ran = subprocess.run(command, cwd=tmp_path, env=ENVIRONMENT, capture_output=True, text=True, check=False)
+    assert "test_example.py::test_that_hangs timed out after 1 s" in ran.stdout
+    assert "in wait_in_a_thread" in ran.stdout
+    assert "1 failed, 2 passed" in ran.stdout
+
+
+@pytest.mark.parametrize(("interruption", "code"), [(None, 3), (signal.SIGINT, 130), (signal.SIGTERM, 143)])
+def test_no_server_and_no_file_outlives_the_run(interruption, code):
+    script = '(setsid sleep infinity & echo $! "$PYTEST_DEBUG_TEMPROOT"); read line; exit 3'
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen([*CONTAINED, "sh", "-c", script], env=ENVIRONMENT, **pipes) as run:
+        server, folder = run.stdout.readline().split()
+        if interruption:
+            run.send_signal(interruption)
+        else:
+            run.stdin.close()
+        assert run.wait() == code
+    assert not Path("/proc", server).exists()
+    assert not Path(folder).exists()
+
+
+def test_programs_of_tests_do_not_inherit_the_callers_choices():
+    program = (
+        "import subprocess; from support.suite.surroundings import reset_surroundings; reset_surroundings();"
+        "subprocess.run('umask; echo $TZ $LC_ALL $AWS_REGION; grep SigIgn /proc/self/status', shell=True)"
+    )
+    caller = 'trap "" INT HUP QUIT; umask 077; TZ=Asia/Tokyo LC_ALL=C AWS_REGION=eu-west-1 exec "$@"'
+    shown = subprocess.check_output(["sh", "-c", caller, "sh", sys.executable, "-c", program], env=ENVIRONMENT)
+    umask, variables, ignored_signals = shown.decode().splitlines()
+    assert umask == "0022"
+    assert variables == "UTC"
+    assert ignored_signals.endswith("0000")
+
+
+@pytest.mark.parametrize("pattern", [*FOUR_JOBS, *(pattern for patterns in LEFT_OUT.values() for pattern in patterns)])
+def test_the_selection_names_files_that_exist(pattern):
+    assert any(TESTS.rglob(pattern))
