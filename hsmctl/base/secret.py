@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import os
 import stat
+import threading
 from collections.abc import Callable, Collection
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
@@ -121,6 +123,7 @@ class SecretCache:
 
     def __init__(self) -> None:
         self._known: dict[tuple[Source, str], Secret] = {}
+        self._descriptor_lock = threading.Lock()
 
     def of(self, source: Source, prompt: Prompt, ask: Callable[[Prompt], Secret]) -> Secret:
         """The secret from its source; the prompt names the user, so that two users never share a secret.
@@ -130,15 +133,17 @@ class SecretCache:
         Raises:
             HsmctlError: as `read_secret`.
         """
-        # A descriptor is empty after the first read, whichever cluster or token that was for.
-        key = (source, "" if source.kind is SourceKind.FD else prompt)
-        known = self._known.get(key)
-        if known is None or (known.was_refused and source.kind not in _READ_ONCE):
-            secret = read_secret(source, lambda: ask(prompt), name=str(prompt))
-            if source.kind is not SourceKind.PROMPT:
-                secret.source = source
-            self._known[key] = secret
-        return self._known[key]
+        # A descriptor is empty after the first read, whichever cluster, token or thread that was for.
+        is_descriptor = source.kind is SourceKind.FD
+        key = (source, "" if is_descriptor else prompt)
+        with self._descriptor_lock if is_descriptor else nullcontext():
+            known = self._known.get(key)
+            if known is None or (known.was_refused and source.kind not in _READ_ONCE):
+                secret = read_secret(source, lambda: ask(prompt), name=str(prompt))
+                if source.kind is not SourceKind.PROMPT:
+                    secret.source = source
+                self._known[key] = secret
+            return self._known[key]
 
     def move(self, old: Source, new: Source) -> None:
         """Keep the secrets of one source as those of another."""

@@ -7,7 +7,7 @@ beside the commands of their noun, which convert domain values into them.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from types import GenericAlias
 from typing import Any, Generic, TypeVar
@@ -52,6 +52,10 @@ class Check:
     figures: Mapping[str, int]
     """The performance data."""
     cases: Sequence[Case] = ()
+
+    def as_passed(self) -> Check:
+        """The same check with the level OK throughout, for a result whose findings the operator has accepted."""
+        return replace(self, level=Level.OK, cases=[replace(case, level=Level.OK) for case in self.cases])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

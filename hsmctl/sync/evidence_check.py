@@ -383,7 +383,8 @@ class EvidenceChecks(Service):
             if host and (isinstance(error, NotServed) or host not in host_names):
                 evidence = replace(evidence, asked_wrong_host=True)
             if not host or host in host_names:
-                evidence = replace(evidence, skipped_hosts=tuple(skipped))
+                is_unserved = isinstance(error, NotServed) and not skipped
+                evidence = replace(evidence, skipped_hosts=tuple(skipped), is_unserved=is_unserved)
             return _failed(evidence, EvidenceLevel.HOST, error)
 
     def _with_keys(

@@ -105,6 +105,7 @@ COMMANDS = {
     "journal.verify@1": ["journal", "verify"],
     "metrics.file@1": ["metrics", "rules"],
     "user.list@1": ["user", "list"],
+    "sync.clusters@1": ["sync", "check", "--all-clusters"],
     "sync.coverage@1": ["sync", "check", "--via", "login"],
     "client.list@1": ["client", "list"],
     "client.check@1": ["client", "check"],

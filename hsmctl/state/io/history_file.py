@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import sqlite3
+import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from datetime import datetime, timedelta
@@ -62,6 +63,8 @@ class SqliteHistory:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self._turn = threading.RLock()
+        """Threads that check several clusters wait here, because SQLite would give up after a second."""
 
     def record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
         """Record a check and the keys that it found. A check without replicas did not list the keys."""
@@ -124,7 +127,7 @@ class SqliteHistory:
     @contextmanager
     def _opened(self) -> Iterator[sqlite3.Connection]:
         """Open the database in one transaction, upgraded to this version."""
-        with self._errors_translated():
+        with self._turn, self._errors_translated():
             # Closing a descriptor of an existing file would release the locks that other threads have on it.
             if not self._path.exists():
                 private_folder(self._path.parent)
@@ -139,7 +142,7 @@ class SqliteHistory:
     @contextmanager
     def _reading(self) -> Iterator[sqlite3.Connection]:
         """Open the database without a write lock, which a read-only folder does not give; empty if there is none."""
-        with self._errors_translated():
+        with self._turn, self._errors_translated():
             name = self._path if self._path.exists() and self._path.stat().st_size else ":memory:"
             with closing(sqlite3.connect(name, timeout=_WAIT_SECONDS, isolation_level=None)) as database:
                 database.execute("BEGIN")

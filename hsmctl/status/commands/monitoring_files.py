@@ -247,6 +247,7 @@ def print_cronjob(
     """Print a Kubernetes CronJob that runs `sync check`; a job fails if keys differ or were not listed.
 
     It uses the context, profile and region given here. Its volume keeps earlier checks, by which new keys are known.
+    Without CLUSTER it checks every cluster of the context, or compares its tokens if it has any.
     """
     if not re.fullmatch(r"@[a-z]+|([\w*/,?-]+ +){4}[\w*/,?-]+", schedule, re.ASCII):
         raise UsageError("--schedule", "it is not five fields of cron", "--schedule '*/5 * * * *'")
@@ -260,6 +261,8 @@ def print_cronjob(
     if cluster:
         arguments += ["--", cluster] if cluster.startswith("-") else [cluster]
         selection.append(cluster)
+    elif not _has_tokens(session):
+        arguments.append("--all-clusters")
     name = _job_name(selection)
     older_name = _kubernetes_name(f"{_JOB_NAME}-{cluster or ''}", _LONGEST_NAME)
     text = _CRONJOB.format(
@@ -273,6 +276,13 @@ def print_cronjob(
         arguments=_yaml([re.sub(r"\$(?=[$(])", "$$", word) for word in arguments]),
     )
     return show_file(session, text, out)
+
+
+def _has_tokens(session: Session) -> bool:
+    """Whether the job's context has tokens, which --all-clusters would not compare."""
+    with suppress(HsmctlError):  # the context may exist only in the job's Secret
+        return bool(load(session.flags, session.environ).context.tokens)
+    return False
 
 
 def _job_selection(session: Session) -> list[str]:

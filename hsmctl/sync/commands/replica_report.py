@@ -457,7 +457,8 @@ def _differences_in_words(row: DifferenceRow) -> Iterator[str]:
             yield f"{cell} on {where}"
 
 
-def _check(report: SyncReport) -> Check:
+def comparison_check(report: SyncReport) -> Check:
+    """The result for a monitoring system."""
     differences = [f"{_name(row)} {'; '.join(_differences_in_words(row))}" for row in report.differences[:_MOST_NAMED]]
     if len(report.differences) > _MOST_NAMED:
         differences.append(f"{len(report.differences) - _MOST_NAMED} more")
@@ -499,5 +500,5 @@ CHECK: View[SyncReport] = View(
     lines=_lines,
     names=lambda report: [_name(row) for row in report.differences],
     items=lambda report: report.differences,
-    check=_check,
+    check=comparison_check,
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
@@ -10,18 +11,23 @@ import click
 
 from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.base.command import Command
-from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.errors import ExitCode, Unreachable, UsageError
+from hsmctl.base.fanout import within
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.clients import client_hint, has_client_host
+from hsmctl.base.settings.hints import config_set
 from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import some
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
-from hsmctl.cli.view import Check, Level, View
+from hsmctl.cli.view import View
 from hsmctl.connection import is_stored
+from hsmctl.sync.all_clusters import AllClusterChecks, ClusterOutcome
+from hsmctl.sync.check_sources import has_evidence
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load, save
+from hsmctl.sync.commands.clusters_report import CLUSTERS, clusters_document
 from hsmctl.sync.commands.evidence_report import COVERAGE, coverage_document
 from hsmctl.sync.commands.replica_report import CHECK, document
 from hsmctl.sync.commands.typed_target import TypedTarget
@@ -30,7 +36,7 @@ from hsmctl.sync.rules.replicas.baseline import baseline
 from hsmctl.sync.rules.replicas.comparison import only_cluster
 from hsmctl.sync.rules.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
 from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult
-from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP
+from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP, SHORTEST_SECONDS
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 T = TypeVar("T")
@@ -41,6 +47,7 @@ _EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
     "check",
     "hsmctl --lab sync check --via lab-node",
     "hsmctl -c prod sync check cluster-a2b3c4d5e6f --timeout 20s -o nagios",
+    "hsmctl -c prod sync check --all-clusters --require-keys",
     "hsmctl --lab sync check --deep -o wide",
     "hsmctl -c prod sync check --deep --yes --require proved",
     "hsmctl -c prod sync check --min-copies 3 --save-baseline keys.json",
@@ -50,6 +57,7 @@ _EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
     checks=True,
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
+@click.option("--all-clusters", is_flag=True, help="Check every cluster of the context; the worst result counts.")
 @click.option(
     "--replica",
     "names",
@@ -118,6 +126,7 @@ def check_sync(
     via: str | None,
     client: str | None,
     *,
+    all_clusters: bool,
     require_keys: bool,
     deep: bool,
     yes: bool,
@@ -150,6 +159,10 @@ def check_sync(
         ),
         seconds=deadline if typed("deadline") else None,
     )
+    if all_clusters and cluster:
+        raise UsageError("--all-clusters", "a cluster was named too", "leave out one of the two")
+    if all_clusters:
+        return _check_all_clusters(session, request)
     target = TypedTarget(session, cluster)
     result = session.connection.use(SyncChecks).check(target, request, target.show_progress)
     if isinstance(result, EvidenceResult):
@@ -176,6 +189,55 @@ noun = Noun(
     check_sync,
     later={verb: f"hsmctl.sync.commands.{module}" for verb, module in _MODULES.items()},
 )
+
+
+def _check_all_clusters(session: Session, request: SyncRequest) -> int:
+    connection = session.connection
+    if request.reads_tokens:
+        why = "--replica, --deep, --require, --min-copies and the baseline options are for one cluster"
+        raise UsageError("--all-clusters", why, "name the cluster instead")
+    if not has_evidence(connection.context, None):
+        raise UsageError("--all-clusters", "the context has only tokens", "leave the option out to compare them")
+
+    def read_clusters() -> None:
+        session.check_account()
+        session.account().clusters()
+
+    deadline = connection.clock.monotonic() + (request.seconds or SHORTEST_SECONDS) - session.age()
+    within(read_clusters, "AWS", clock=connection.clock, deadline=deadline)
+    outcomes = connection.use(AllClusterChecks).check(request, session.age())
+    warnings = unmatched_sections(connection.context, connection.account.listed_so_far())
+    if len(connection.context.tokens) > 1:
+        warnings += ("The context's tokens were not compared with each other; that needs a check without the option",)
+    if request.via == EACH_HSM:
+        warnings += (_EXPERIMENTAL,)
+    for cluster_id, outcome in outcomes.items():
+        if isinstance(outcome, EvidenceResult) and outcome.not_read:
+            warnings += (f"Could not read the HSMs of {cluster_id} individually. Cause: {outcome.not_read}",)
+    report = clusters_document(outcomes, connection.account.names, connection.aws_requests)
+    code = session.show(CLUSTERS, report, region=connection.account.region, warnings=warnings, code=report.exit)
+    if not (request.via or request.client):
+        _advise_set_up(session, outcomes)
+    return code
+
+
+def _advise_set_up(session: Session, outcomes: Mapping[str, ClusterOutcome]) -> None:
+    """Say what to do about clusters that fail because no client host or crypto user is set up for them."""
+    cluster_ids = sorted(cluster_id for cluster_id, outcome in outcomes.items() if _lacks_set_up(session, outcome))
+    if not cluster_ids:
+        return
+    names = some([session.cluster_names().short(cluster_id) for cluster_id in cluster_ids])
+    session.out.advise(f"to give {names} a client host and a crypto user: " + Command("config setup", cluster=None))
+    if others := sorted(outcomes.keys() - cluster_ids):
+        session.out.advise(f"to leave {names} out of this context: " + config_set({"clusters": ",".join(others)}))
+
+
+def _lacks_set_up(session: Session, outcome: ClusterOutcome) -> bool:
+    if not isinstance(outcome, EvidenceResult) or outcome.exit_code in (ExitCode.OK, ExitCode.NO):
+        return False
+    cluster = outcome.cluster
+    has_settings = session.connection.host_names(cluster) and session.connection.named_crypto_users(cluster.cluster_id)
+    return bool(cluster.active_hsms) and (outcome.report.evidence.is_unserved or not has_settings)
 
 
 def _show_evidence(session: Session, result: EvidenceResult, request: SyncRequest) -> int:
@@ -240,12 +302,7 @@ def _view(view: View[T], request: SyncRequest, code: ExitCode) -> View[T]:
     check_of = view.check
     if not (request.requirements.listed_keys and code is ExitCode.OK and check_of):
         return view
-
-    def passed_check(answer: T) -> Check:
-        check = check_of(answer)
-        return replace(check, level=Level.OK, cases=[replace(case, level=Level.OK) for case in check.cases])
-
-    return replace(view, check=passed_check)
+    return replace(view, check=lambda answer: check_of(answer).as_passed())
 
 
 def _suggest_next_check(session: Session, result: ComparisonResult, request: SyncRequest) -> None:

@@ -307,6 +307,8 @@ class ClusterEvidence:
     """Those that were tried before `host`; all of them if none could be used."""
     asked_wrong_host: bool = False
     """Whether the operator named a host that does not serve the cluster, which is no problem of the cluster."""
+    is_unserved: bool = False
+    """Whether every client host has answered, and is configured for another cluster."""
     hsms: tuple[Hsm, ...] = ()
     """All HSMs as AWS describes them."""
     configured: tuple[str, ...] | None = None

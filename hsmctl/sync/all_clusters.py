@@ -1,0 +1,90 @@
+"""Checks every cluster of the context at the same time. One that fails or hangs costs only its own result."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.iam_policy import DRILL_TAG
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each
+from hsmctl.connection import Service
+from hsmctl.sync.check_sources import choose_sources, plain_levels
+from hsmctl.sync.checks import KnownTarget, SyncChecks
+from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.request import EACH_HSM, SyncRequest
+from hsmctl.sync.rules.result import SyncResult
+from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS, each_hsm_seconds
+
+_PART_FOR_READING = 0.95
+"""The rest of the time limit lets a late check report what it has seen."""
+
+
+@dataclass(frozen=True, slots=True)
+class Skipped:
+    """A cluster that needs no check."""
+
+    why: str
+
+
+ClusterOutcome = SyncResult | Skipped | HsmctlError
+
+
+class AllClusterChecks(Service):
+    """Runs one sync check for each cluster of the context."""
+
+    def check(self, request: SyncRequest, age: float) -> dict[str, ClusterOutcome]:
+        """Check the clusters, and return their outcomes by id; `age` is the used part of the time limit, in seconds.
+
+        Raises:
+            Conflict: there is no cluster, so that a job in the wrong region does not pass.
+        """
+        request = replace(request, via=request.via or self._plain_level(request))
+        choose_sources(self.context, request, None)  # refuses wrong options once, and not in every row
+        clusters = self.account.clusters() or (self.account.only(None),)
+        if request.via not in (EvidenceLevel.CONTROL, EvidenceLevel.HOST):
+            for cluster in clusters:
+                if cluster.active_hsms and not self._why_skipped(cluster):
+                    self.use(KeyListings).ask_passwords(cluster.cluster_id)
+        limit = EVIDENCE_SECONDS
+        if request.via == EACH_HSM:
+            limit = each_hsm_seconds(max(len(cluster.active_hsms) for cluster in clusters))
+        seconds = (request.seconds or limit) - age
+        self.connection.extend_time_limit(seconds)
+        deadline = self.clock.monotonic() + seconds
+        cluster_ids = sorted({*(cluster.cluster_id for cluster in clusters), *self.context.clusters})
+        _ = self.connection.history, self.connection.console  # made now, so that all threads use the same
+        outcomes: dict[str, ClusterOutcome] = {}
+        for cluster_id, outcome in each(
+            cluster_ids, lambda name: self._check_one(name, request, deadline), clock=self.clock, deadline=deadline
+        ):
+            outcomes[cluster_id] = outcome.error if isinstance(outcome, Failed) else outcome.value
+        return outcomes
+
+    def _plain_level(self, request: SyncRequest) -> EvidenceLevel:
+        """The highest evidence that the context allows. Naming it keeps other clusters' tokens out of a check."""
+        if request.client or EvidenceLevel.LOGIN in plain_levels(self.context):
+            return EvidenceLevel.LOGIN
+        return EvidenceLevel.CONTROL
+
+    def _check_one(self, cluster_id: str, request: SyncRequest, deadline: float) -> SyncResult | Skipped:
+        cluster = self.account.anywhere(cluster_id)
+        if cluster.state is ClusterState.DELETED:
+            why = "the setting clusters still names it"
+            raise Conflict(f"{cluster_id} is deleted", why, Command("cluster list", cluster=None))
+        if why := self._why_skipped(cluster):
+            return Skipped(why)
+        seconds = (deadline - self.clock.monotonic()) * _PART_FOR_READING
+        return self.use(SyncChecks).check(KnownTarget(self.connection, cluster), replace(request, seconds=seconds))
+
+    def _why_skipped(self, cluster: Cluster) -> str:
+        if cluster.region != self.account.region:
+            return f"it is in {cluster.region}, which needs a check with --region"
+        if DRILL_TAG in cluster.tags and cluster.source_backup_id:
+            return "it is the temporary cluster of a restore test"
+        if not cluster.state.in_service:
+            return f"it is {cluster.state.upper()}, so not in service"
+        return ""

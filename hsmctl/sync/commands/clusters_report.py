@@ -1,0 +1,147 @@
+"""The answer of `sync check --all-clusters`: a row for each cluster, and the worst of their results."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from hsmctl.base.cluster_names import ClusterNames
+from hsmctl.base.errors import ExitCode, HsmctlError
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import counted
+from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.sync.all_clusters import ClusterOutcome, Skipped
+from hsmctl.sync.commands.evidence_report import Coverage, coverage_check, coverage_document, coverage_lines
+from hsmctl.sync.commands.replica_report import CHECK, SyncReport, comparison_check, document
+from hsmctl.sync.rules.result import EvidenceResult
+from hsmctl.sync.rules.verdict import SyncVerdict
+
+_SKIPPED = "skipped"
+_WORST_VERDICT_FIRST = (*SyncVerdict, _SKIPPED)
+_WORST_LEVEL_FIRST = (Level.CRITICAL, Level.UNKNOWN, Level.WARNING, Level.OK)
+_MOST_IN_LINE = 5
+"""How many clusters the line for a monitoring system names."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterRow:
+    """The result of one cluster."""
+
+    cluster_id: str
+    name: str | None
+    verdict: str
+    """That of `sync check`, or skipped."""
+    exit: int
+    says: str
+    hint: str | None = None
+    """What to do if the check could not run."""
+    coverage: Coverage | None = None
+    """Its evidence, as in sync.coverage@1."""
+    comparison: SyncReport | None = None
+    """As in sync.check@1, if its HSMs were read one by one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClustersReport:
+    """The results of all clusters of a context."""
+
+    verdict: str
+    """That of the worst cluster, as is the exit code."""
+    exit: int
+    says: str
+    clusters: tuple[ClusterRow, ...]
+    """Worst first."""
+
+
+def clusters_document(outcomes: Mapping[str, ClusterOutcome], names: ClusterNames, aws_requests: int) -> ClustersReport:
+    """The document of the outcomes by cluster id."""
+    rows = [_row(cluster_id, outcome, names, aws_requests) for cluster_id, outcome in outcomes.items()]
+    rows.sort(key=lambda row: (not row.exit, _WORST_VERDICT_FIRST.index(row.verdict), row.name or "", row.cluster_id))
+    failed = sum(row.exit != ExitCode.OK for row in rows)
+    skipped = sum(row.verdict == _SKIPPED for row in rows)
+    tally = {"failed": failed, "passed": len(rows) - failed - skipped, _SKIPPED: skipped}
+    says = f"{counted(len(rows), 'cluster')}: " + ", ".join(f"{count} {word}" for word, count in tally.items() if count)
+    return ClustersReport(verdict=rows[0].verdict, exit=rows[0].exit, says=says, clusters=tuple(rows))
+
+
+def _row(cluster_id: str, outcome: ClusterOutcome, names: ClusterNames, aws_requests: int) -> ClusterRow:
+    name = names.by_id.get(cluster_id) or None
+    row = ClusterRow(cluster_id=cluster_id, name=name, verdict=SyncVerdict.UNKNOWN, exit=ExitCode.UNKNOWN, says="")
+    if isinstance(outcome, Skipped):
+        return replace(row, verdict=_SKIPPED, exit=ExitCode.OK, says=f"Skipped: {outcome.why}")
+    if isinstance(outcome, HsmctlError):
+        why = str(outcome).removeprefix(f"{cluster_id}: ")
+        return replace(row, says=f"Could not be checked: {why}", hint=outcome.hint or None)
+    row = replace(row, exit=outcome.exit_code)
+    if isinstance(outcome, EvidenceResult):
+        coverage = coverage_document(outcome, aws_requests)
+        says = f"{coverage.says}. {coverage.not_checked or ''}".removesuffix(" ").removesuffix(".")
+        return replace(row, verdict=coverage.verdict, says=says, coverage=coverage)
+    return replace(row, verdict=outcome.verdict, says=outcome.says, comparison=document(outcome, aws_requests))
+
+
+def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
+    """A line for each cluster, then the whole result of those that need attention."""
+    for row in report.clusters:
+        yield f"{_mark(row).glyph} {page.clusters.short(row.cluster_id)}: {row.says}."
+        if row.hint:
+            yield "  next: " + row.hint
+    yield f"{report.says}."
+    for row in report.clusters:
+        heading = ("", f"{page.clusters.full(row.cluster_id)}:")
+        if row.coverage and (row.exit or page.wide or row.coverage.skipped_hosts):
+            yield from (*heading, *coverage_lines(row.coverage, page))
+        elif row.comparison and (row.exit or page.wide):
+            yield from (*heading, *CHECK.lines(row.comparison, page))
+
+
+def _mark(row: ClusterRow) -> Mark:
+    if row.verdict == _SKIPPED:
+        return Mark.UNPROVEN
+    mark = SyncVerdict(row.verdict).mark
+    if row.exit and mark.tone is Tone.GOOD:
+        return Mark.UNREADABLE
+    return mark
+
+
+def _row_check(row: ClusterRow) -> Check:
+    """One cluster for a monitoring system. It is OK exactly if its exit code is 0."""
+    check = Check(level=Level.UNKNOWN, says=row.says, figures={})
+    if row.coverage:
+        check = coverage_check(row.coverage)
+    elif row.comparison:
+        check = comparison_check(row.comparison)
+    if row.exit == ExitCode.OK:
+        return replace(check.as_passed(), says=row.says)
+    return replace(check, level=max(check.level, Level.WARNING))
+
+
+def _check(report: ClustersReport) -> Check:
+    cases = []
+    levels = []
+    sentences = []
+    keys = 0
+    for row in report.clusters:
+        check = _row_check(row)
+        cases.append(Case(labels={"cluster": row.cluster_id}, level=check.level, says=check.says))
+        cases += [replace(case, labels={"cluster": row.cluster_id, **case.labels}) for case in check.cases]
+        levels.append(check.level)
+        keys += check.figures.get("keys", 0)
+        if row.exit or not report.exit:
+            sentences.append(f"{row.name or row.cluster_id}: {check.says}")
+    return Check(
+        level=min(levels, key=_WORST_LEVEL_FIRST.index),
+        says="; ".join((report.says, *sentences[:_MOST_IN_LINE])),
+        figures={"clusters": len(levels), "failed": len(levels) - levels.count(Level.OK), "keys": keys},
+        cases=cases,
+    )
+
+
+CLUSTERS: View[ClustersReport] = View(
+    schema="sync.clusters@1",
+    document=ClustersReport,
+    lines=_lines,
+    names=lambda report: [row.cluster_id for row in report.clusters if row.exit],
+    items=lambda report: report.clusters,
+    check=_check,
+)
