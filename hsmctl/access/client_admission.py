@@ -6,7 +6,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.client_setup import CertificatePaths, ClientSetups
+from hsmctl.access.client_checks import ClientChecks
+from hsmctl.access.client_setup import ClientSetups
+from hsmctl.access.client_steps import (
+    CertificatePaths,
+    ClientSteps,
+)
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import Blank, Command
@@ -55,7 +60,7 @@ class ClientAdmissions(Service):
 
     def playbook(self) -> Playbook:
         """How the steps of all client plans are run. Its own can be repeated."""
-        setup_playbook = self.use(ClientSetups).playbook()
+        setup_playbook = self.use(ClientSteps).playbook()
         own_runners: dict[str, Runner] = {
             AccessAction.ADMIT_HOST: Runner(self._admit, lambda _, __: None),
             AccessAction.REVOKE_HOST: Runner(self._revoke, lambda _, __: None),
@@ -241,7 +246,7 @@ class ClientAdmissions(Service):
 
     def _test(self, cluster: Cluster, host: str) -> tuple[bool, str, str]:
         """Whether the host connects, what was seen, and the next step if it does not."""
-        ((_, outcome),) = self.use(ClientSetups).check(cluster, [host], seconds=_CONNECT_SECONDS, connect=True)
+        ((_, outcome),) = self.use(ClientChecks).check(cluster, [host], seconds=_CONNECT_SECONDS, connect=True)
         if not isinstance(outcome, Ok):
             return False, str(outcome.error), outcome.error.hint
         for finding in outcome.value:

@@ -12,7 +12,13 @@ from enum import StrEnum
 from functools import partial
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.client_setup import CertificatePaths, ClientSetups, address_step, set_certificate
+from hsmctl.access.client_setup import ClientSetups
+from hsmctl.access.client_steps import (
+    CertificatePaths,
+    ClientSteps,
+    address_step,
+    set_certificate,
+)
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, waive
@@ -250,7 +256,7 @@ class ClientUpdates(Service):
 
         Whether a configure tool keeps the client certificate when it gets addresses is UNCONFIRMED.
         """
-        setups = self.use(ClientSetups)
+        client_steps = self.use(ClientSteps)
         state = self.connection.clients.look(host)
         own_entries = _managed(self._with_assignment(owners, state, cluster).entries(state, cluster.cluster_id))
         outdated = [own for own in own_entries if not _names_exactly(own, hsms)]
@@ -258,7 +264,7 @@ class ClientUpdates(Service):
             return
         for own in outdated:
             addresses = expected_addresses(hsms, own.entry.addresses)
-            setups.run(address_step(host, own.component, cluster.cluster_id, addresses))
+            client_steps.run(address_step(host, own.component, cluster.cluster_id, addresses))
         written = _managed(owners.entries(self.connection.clients.look(host), cluster.cluster_id))
         written_by_path = {own.component.path: own for own in written}
         for own in outdated:
@@ -267,7 +273,7 @@ class ClientUpdates(Service):
                 raise Partial(f"{host}: {own.component.path}", "it still has other addresses")
             if own.entry.client_certificate and not now.entry.client_certificate:
                 pair = CertificatePaths(own.entry.client_certificate, own.entry.client_key)
-                setups.run(*set_certificate(host, own.component.name, pair))
+                client_steps.run(*set_certificate(host, own.component.name, pair))
 
     def _run_and_report(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         step_results = yield from run(step, results)

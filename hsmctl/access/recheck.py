@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Sequence
 
-from hsmctl.access.client_setup import ClientSetups
+from hsmctl.access.client_checks import ClientChecks
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.plan import Plan
@@ -107,7 +107,7 @@ class Rechecks(Service):
         troubled = {finding.name for finding in findings if finding.subject.topic in (Topic.CLIENT, Topic.ADDRESSES)}
         hosts = [name for name in self.connection.clients.names() if name in troubled]
         if hosts:  # no names would mean all hosts
-            list(self.use(ClientSetups).check(cluster, hosts, seconds=_SECONDS, connect=True))
+            list(self.use(ClientChecks).check(cluster, hosts, seconds=_SECONDS, connect=True))
 
 
 def _is_about_one_of(plan: Plan, findings: Sequence[Finding]) -> bool:

@@ -9,7 +9,11 @@ from functools import partial
 from pathlib import Path
 
 from hsmctl.access.admins import Admins
-from hsmctl.access.client_setup import ClientSetups, install_ca_step
+from hsmctl.access.client_setup import ClientSetups
+from hsmctl.access.client_steps import (
+    ClientSteps,
+    install_ca_step,
+)
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
@@ -173,14 +177,14 @@ class UpSteps(Service):
         if ca_file and not ca_file.exists():
             yield f"writing {ca_file}"
             write_output(ca_file, CA_FILE, pem.encode())
-        setups = self.use(ClientSetups)
+        playbook = self.use(ClientSteps).playbook()
         # The CA comes before the configure tool, as in the user guide (cluster-connect).
-        yield from _run(_ca_steps(state, pem), setups.playbook(), results)
+        yield from _run(_ca_steps(state, pem), playbook, results)
         if inputs.switch or not has_addresses(state, cluster):
-            plan = setups.plan_configure(cluster, inputs.host, may_switch=bool(inputs.switch))
-            yield from _run(plan.steps, setups.playbook(), results)
+            plan = self.use(ClientSetups).plan_configure(cluster, inputs.host, may_switch=bool(inputs.switch))
+            yield from _run(plan.steps, playbook, results)
         if not state.ca_files:  # the new configuration says where the CA's certificate belongs
-            yield from _run(_ca_steps(self.connection.clients.look(inputs.host), pem), setups.playbook(), results)
+            yield from _run(_ca_steps(self.connection.clients.look(inputs.host), pem), playbook, results)
         return {"client": inputs.host}
 
     def _set_up_other_client(self, step: Step, results: StepResults) -> Wait[StepResults]:

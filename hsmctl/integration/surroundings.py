@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from hsmctl.access.client_setup import ClientSetups
+from hsmctl.access.client_checks import ClientChecks
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
@@ -58,7 +58,7 @@ class Surroundings:
         if not one.on_cloudhsm:
             return
         yield from selinux_findings(one, self.host.software())
-        ((_, outcome),) = self.connection.use(ClientSetups).check(cluster, [one.host], seconds=30.0)
+        ((_, outcome),) = self.connection.use(ClientChecks).check(cluster, [one.host], seconds=30.0)
         if isinstance(outcome, Failed):
             raise outcome.error
         found = {each.what: each for each in outcome.value if each.component == component}

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
 from typing import Any
 
-from hsmctl.access.client_setup import ClientSetups
+from hsmctl.access.client_checks import ClientChecks
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied
@@ -228,7 +228,7 @@ class PostureChecks(Service):
             "customer_ca": lambda: self.use(FileCustomerCa).located(cluster),
             "audit_log": lambda: self.use(AwsAccountRecords).audit_log(cluster.cluster_id),
             "keys": lambda: self._check_keys(cluster, until),
-            "clients": lambda: dict(self.use(ClientSetups).check(cluster, (), seconds=_CLIENT_SECONDS)),
+            "clients": lambda: dict(self.use(ClientChecks).check(cluster, (), seconds=_CLIENT_SECONDS)),
             "audit_entries": lambda: self._audit_entries(cluster.cluster_id),
         }
 

@@ -9,7 +9,8 @@ from typing import NamedTuple
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import listed
 
-from hsmctl.access.client_setup import FIXED_BY_ADDRESSES, OTHER_CLUSTER, ClientSetups
+from hsmctl.access.client_checks import FIXED_BY_ADDRESSES, OTHER_CLUSTER, ClientChecks
+from hsmctl.access.client_setup import ClientSetups
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
@@ -273,10 +274,9 @@ def read_host(connection: Connection, host: str) -> HostReading:
         HsmctlError: the host or AWS did not answer in time.
     """
     deadline = connection.clock.monotonic() + CHECK_SECONDS
-    setups = connection.use(ClientSetups)
     state = within(lambda: connection.clients.look(host), host, clock=connection.clock, deadline=deadline)
     clusters = connection.account.clusters()
-    served_ids = setups.ownership().clusters_of(state)
+    served_ids = connection.use(ClientSetups).ownership().clusters_of(state)
     given = given_clusters(connection, clusters, host)
     expected = [
         cluster
@@ -287,7 +287,7 @@ def read_host(connection: Connection, host: str) -> HostReading:
         expected = given
     checks = []
     for cluster in expected:
-        findings = setups.check_state(cluster, state, connect_until=deadline)
+        findings = connection.use(ClientChecks).check_state(cluster, state, connect_until=deadline)
         checks.append(ClusterCheck(cluster, findings))
     return HostReading(state, checks, is_set_up=bool(served_ids), at=connection.clock.now())
 

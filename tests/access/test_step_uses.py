@@ -8,7 +8,12 @@ import pytest
 from support import world
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.client_setup import CertificatePaths, client_uses, install_ca_step, set_certificate
+from hsmctl.access.client_steps import (
+    CertificatePaths,
+    client_uses,
+    install_ca_step,
+    set_certificate,
+)
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret

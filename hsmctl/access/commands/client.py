@@ -8,7 +8,11 @@ from functools import partial
 
 import click
 
-from hsmctl.access.client_setup import OTHER_CLUSTER, CertificatePaths, ClientSetups
+from hsmctl.access.client_checks import OTHER_CLUSTER, ClientChecks
+from hsmctl.access.client_setup import ClientSetups
+from hsmctl.access.client_steps import (
+    CertificatePaths,
+)
 from hsmctl.access.key_packages import KeyOperations, KeyPackages
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
@@ -123,7 +127,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     checked: set[Subject] = set()
     names = hosts or connection.host_names(target, connection.clients.names())
     seconds = max(1.0, deadline - session.age())
-    for name, outcome in connection.use(ClientSetups).check(target, names, seconds=seconds, connect=True):
+    for name, outcome in connection.use(ClientChecks).check(target, names, seconds=seconds, connect=True):
         if isinstance(outcome, Failed):
             rows.append(_unreadable_row(name, outcome))
         else:

@@ -14,6 +14,7 @@ from support.access.approval_files import write_key
 from support.initialization import certificates
 from support.lab.live_lab import SECONDS, LiveLab
 
+from hsmctl.access.client_checks import ClientChecks
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.mtls import MutualTls
 from hsmctl.access.quorum import Quorums
@@ -98,7 +99,7 @@ def test_a_host_that_was_never_set_up_is_set_up(lab: RealLab) -> None:
     client, cluster = lab.hsmctl.use(ClientSetups), lab.live.cluster()
 
     def wrong() -> set[str]:
-        ((_, outcome),) = client.check(cluster, ["app1"], seconds=SECONDS)
+        ((_, outcome),) = lab.hsmctl.use(ClientChecks).check(cluster, ["app1"], seconds=SECONDS)
         assert isinstance(outcome, Ok)
         return {finding.what for finding in outcome.value if finding.level is FindingLevel.BAD}
 

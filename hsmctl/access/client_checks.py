@@ -1,0 +1,260 @@
+"""Checks the CloudHSM client on client hosts against a cluster, and stores what is wrong."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from functools import partial
+from typing import TYPE_CHECKING
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster_section import own_section
+from hsmctl.base.command import SAME_CLUSTER, Command, OptionValue
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.evidence import Outcome
+from hsmctl.base.fanout import each, within
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.text_format import counted, some
+from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
+from hsmctl.cluster.rules.client_addresses import refusal
+from hsmctl.connection import Service
+from hsmctl.host.rules.client_check import (
+    AVAILABILITY,
+    TUNNEL,
+    ClientFinding,
+    ClientState,
+    Component,
+    ConfiguredCluster,
+    ExpectedClient,
+    check_client,
+)
+from hsmctl.host.rules.probe import LOCAL
+from hsmctl.host.rules.reported import connected_hsms
+from hsmctl.host.rules.serving import NotServed, hsm_addresses, serving
+from hsmctl.net.expected_clients import ExpectedClients
+from hsmctl.net.probe import NetProbes
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.remember import remember_hosts
+from hsmctl.state.rules.observation import Subject, Topic
+from hsmctl.sync.rules.next_steps import unconnected_step
+from hsmctl.sync.rules.situation import Situation
+
+if TYPE_CHECKING:
+    from hsmctl.cluster.io.cluster_ca import CustomerCas
+
+OTHER_CLUSTER = "cluster"
+"""The finding about a host or a component that is configured for another cluster."""
+FIXED_BY_ADDRESSES = ("addresses", "port", "configuration", OTHER_CLUSTER)
+"""The findings that writing the addresses fixes."""
+BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
+"""The states in which no client can connect."""
+
+
+class ClientChecks(Service):
+    """Judges the client hosts of the context, and changes nothing on them."""
+
+    def check(
+        self, cluster: Cluster, hosts: Sequence[str], *, seconds: float, connect: bool = False
+    ) -> Iterator[tuple[str, Outcome[tuple[ClientFinding, ...]]]]:
+        """Check client hosts; yields each result when it arrives, none later than `seconds` from now.
+
+        With `connect`, cloudhsm-cli is started there too and connects to the HSMs, without a login.
+        """
+        deadline = self.clock.monotonic() + seconds
+        host_names = tuple(hosts) or self.connection.host_names(cluster, self.connection.clients.names())
+
+        def look(host: str) -> tuple[ClientFinding, ...]:
+            connect_until = None
+            if connect:  # it ends early, so that the other findings are not lost with a connection that hangs
+                connect_until = deadline - seconds / 10
+            return self.check_state(cluster, self.connection.clients.look(host), connect_until=connect_until)
+
+        return each(host_names, look, clock=self.clock, deadline=deadline)
+
+    def check_state(
+        self, cluster: Cluster, state: ClientState, *, connect_until: float | None
+    ) -> tuple[ClientFinding, ...]:
+        """Check a host that was read. With `connect_until`, cloudhsm-cli tries to connect, and the result is stored."""
+        self.use(ExpectedClients).remember(state)
+        findings = self._check_state(cluster, state, connect_until)
+        if connect_until is not None:
+            self._remember(cluster, state.host, findings)
+            self.use(KeyAvailability).remember(cluster, [state])
+        return findings
+
+    def configuration_findings(self, cluster: Cluster, state: ClientState) -> tuple[ClientFinding, ...]:
+        """Compare the files of a host with the cluster, without a connection to an HSM."""
+        expiries = {path: self.ca_expiry(pem, cluster) for path, pem in state.ca_files.items()}
+        trusted = {path: expires_at for path, expires_at in expiries.items() if expires_at}
+        others = [other for other in self.account.described() if other.cluster_id != cluster.cluster_id]
+        foreign = {address: other.cluster_id for other in others for address in hsm_addresses(other)}
+        expected = ExpectedClient(
+            cluster_id=cluster.cluster_id,
+            hsm_type=cluster.hsm_type,
+            hsms=cluster.hsms,
+            trusted=trusted,
+            foreign=foreign,
+            has_single_hsm=has_single_hsm(cluster),
+        )
+        return check_client(state, expected, self.clock.now())
+
+    def other_served_clusters(self, cluster: Cluster, state: ClientState) -> tuple[Cluster, ...]:
+        """The other clusters that a host serves, if no component of it has an address of this one."""
+        own_addresses = hsm_addresses(cluster)
+        if any(own_addresses & configured_addresses(component) for component in state.components):
+            return ()
+        clusters = self.account.described()
+        configurations = [component.configuration for component in state.components if component.configuration]
+        return tuple(
+            other
+            for other in clusters
+            if any(serving(configuration, other, clusters).serves for configuration in configurations)
+        )
+
+    def remember_left_clusters(self, state: ClientState) -> None:
+        """Tell `status` about the clusters that list a host which no longer serves them."""
+        if not any(state.host in (section.clients or ()) for section in self.context.cluster.values()):
+            return
+        for cluster in self.account.clusters():
+            is_listed = self.use(ExpectedClients).is_listed_for(cluster, state.host)
+            if is_listed and (served := self.other_served_clusters(cluster, state)):
+                self._remember(cluster, state.host, [self._other_cluster_finding(cluster, state.host, served)])
+
+    def unlist_command(self, cluster: Cluster, host: str) -> str:
+        """The command that takes a host off a cluster's list in the context."""
+        others = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name != host]
+        section = own_section(self.context, cluster, self.account.described)
+        return section.command({"clients": ",".join(others) or "[]"})
+
+    def customer_cas(self, cluster: Cluster | str | None) -> CustomerCas:
+        """Return the reader of the CA certificates that the settings name for a cluster."""
+        from hsmctl.cluster.io.cluster_ca import CustomerCas  # loads cryptography
+
+        return CustomerCas.for_cluster(self.connection, cluster)
+
+    def ca_expiry(self, pem: str, cluster: Cluster) -> datetime | None:
+        """When the CA expires; None if it is not the cluster's."""
+        try:
+            return self.customer_cas(cluster).ends(pem, cluster)
+        except Conflict:
+            return None
+
+    def _remember(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
+        """A host of another cluster is no problem of this one, unless the context lists it for this one."""
+        client = Subject(Topic.CLIENT, host)
+        addresses = Subject(Topic.ADDRESSES, host)
+        errors = [finding for finding in findings if _is_setup_error(finding)]
+        if any(error.component == "cli" and error.what != "connection" for error in errors):
+            errors = [error for error in errors if error.what != "connection"]  # it only follows from the other
+        failures = [f"client {host}: {finding.says}" for finding in errors]
+        sentences = {client: failures}
+        for finding in findings:
+            if finding.what == "addresses":
+                sentences.setdefault(addresses, [])
+                if finding.component == "cli" and finding.level is FindingLevel.WARN:
+                    sentences[addresses].append(refusal(host, finding.says))
+        serves_another = any(finding.what == OTHER_CLUSTER for finding in findings)
+        is_given = bool(self.connection.host_names(cluster, (host,)))
+        if not is_given or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
+            sentences = {client: [], addresses: []}
+        remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), sentences)
+
+    def _check_state(
+        self, cluster: Cluster, state: ClientState, connect_until: float | None
+    ) -> tuple[ClientFinding, ...]:
+        if served := self.other_served_clusters(cluster, state):
+            return (self._other_cluster_finding(cluster, state.host, served),)
+        findings = self.configuration_findings(cluster, state)
+        has_cli = any(component.name == "cli" for component in state.components)
+        accepts_clients = bool(cluster.active_hsms) and cluster.state not in BEFORE_TLS
+        if connect_until is not None and has_cli and accepts_clients:
+            return *findings, self._connection_finding(cluster, state, findings, connect_until)
+        return findings
+
+    def _other_cluster_finding(self, cluster: Cluster, host: str, served: Sequence[Cluster]) -> ClientFinding:
+        """Its fix changes nothing on the host, whose applications need the other cluster."""
+        served_ids = [other.cluster_id for other in served]
+        check = Command("client check", host, cluster=served_ids[0])
+        move: str = own_section(self.context, served[0], self.account.described).command({"clients": host}, add=True)
+        if self.use(ExpectedClients).is_listed_for(cluster, host):
+            move += " and " + self.unlist_command(cluster, host)
+        return ClientFinding(
+            host=host,
+            component="host",
+            what=OTHER_CLUSTER,
+            level=FindingLevel.BAD,
+            says=f"serves {some(served_ids)}, not {cluster.cluster_id}",
+            fix="give it to that cluster: " + move + ", and check it with: " + check,
+        )
+
+    def _connection_finding(
+        self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding], deadline: float
+    ) -> ClientFinding:
+        """Whether cloudhsm-cli starts on the host and connects to the ACTIVE HSMs; `findings` may explain why not."""
+        host = state.host
+        has_tunnel = any(other.component == "cli" and other.what == TUNNEL for other in findings)
+
+        def connect() -> int:
+            if has_tunnel:  # no login follows, so it does no harm if another cluster answers
+                with self.connection.console.consoles.open(host, cluster.cluster_id) as console:
+                    return len(console.hsms())
+            with self.connection.console.open(cluster.cluster_id, host) as console:
+                return len(console.hsms())
+
+        finding = partial(ClientFinding, host=host, component="cli", what="connection")
+        origin: dict[str, OptionValue] = {"--local": True} if host == LOCAL else {"--client": host}
+        probe = Command("net probe", cluster=SAME_CLUSTER, options=origin)
+        try:
+            connected = within(connect, "cloudhsm-cli", clock=self.clock, deadline=deadline)
+        except HsmctlError as error:
+            fix = error.hint
+            if any(other.component == "cli" and _is_setup_error(other) for other in findings):
+                fix = "fix the other errors of cli first"
+            elif isinstance(error, Unreachable):
+                fix = "check that the tunnel is open" if has_tunnel else probe
+            if isinstance(error, NotServed):
+                return finding(level=FindingLevel.BAD, says=f"not tried: {error.why}", fix=fix)
+            return finding(level=FindingLevel.BAD, says=f"cloudhsm-cli cannot connect: {error.why or error}", fix=fix)
+        if has_tunnel and connected:
+            return finding(level=FindingLevel.OK, says=f"connected to {counted(connected, 'HSM')} through the tunnel")
+        says = f"connected to {connected_hsms(connected, len(cluster.active_hsms))}"
+        if connected >= len(cluster.active_hsms):
+            if connected < cluster.member_count:
+                says = f"connected to {connected} of {cluster.member_count} ACTIVE or DEGRADED HSMs"
+            else:
+                cli = next(component for component in state.components if component.name == "cli")
+                self.use(NetProbes).remember_connection(cluster, host, configured_addresses(cli))
+            return finding(level=FindingLevel.OK, says=says)
+        level = FindingLevel.WARN if connected else FindingLevel.BAD
+        if any(other.component == "cli" and other.what == "addresses" and other.fix for other in findings):
+            return finding(level=level, says=says, fix="fix the addresses of cli first")
+        return finding(level=level, says=says, fix=self._unconnected_fix(cluster, host, probe))
+
+    def _unconnected_fix(self, cluster: Cluster, host: str, probe: Command) -> str:
+        now = self.clock.now()
+        looks = recall_if_readable(self.connection.history, cluster.cluster_id, now).observations
+        step = unconnected_step(host, probe, Situation(cluster=cluster, now=now, observations=looks))
+        if step.command == probe:
+            return probe
+        support = f"{step.sentence.removesuffix('.')}: " + step.command
+        return support + ". If that test is older than this fault, first repeat it: " + probe
+
+
+def cluster_entries(component: Component, cluster_id: str | None = None) -> tuple[ConfiguredCluster, ...]:
+    """The clusters in its configuration, of several only the one with this id; none if that cannot be read."""
+    if component.configuration is None:
+        return ()
+    entries = component.configuration.clusters
+    if cluster_id and len(entries) > 1:
+        return tuple(entry for entry in entries if entry.cluster_id == cluster_id)
+    return entries
+
+
+def configured_addresses(component: Component, cluster_id: str | None = None) -> set[str]:
+    """Return the addresses in the entries that `cluster_entries` selects."""
+    return {address for entry in cluster_entries(component, cluster_id) for address in entry.addresses}
+
+
+def _is_setup_error(finding: ClientFinding) -> bool:
+    """Whether it is an error with any number of HSMs."""
+    return finding.level is FindingLevel.BAD and finding.what != AVAILABILITY

@@ -1,0 +1,342 @@
+"""The steps that change the CloudHSM client on a host, and how they are run.
+
+A configure tool that gets addresses rewrites the whole list of servers. So the client certificate is set by a second
+run after it (user guide, configure-sdk-5; AWS does not document the order).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.access.client_checks import (
+    FIXED_BY_ADDRESSES,
+    ClientChecks,
+    cluster_entries,
+    configured_addresses,
+)
+from hsmctl.access.key_packages import KeyPackages
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import Conflict, Partial, UsageError
+from hsmctl.base.key_recognition import holds_key
+from hsmctl.base.polling import Wait
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.uses import Uses, absolute
+from hsmctl.connection import Service
+from hsmctl.host.rules.client_check import (
+    ClientFinding,
+    ClientState,
+    Component,
+)
+from hsmctl.host.rules.probe import LOCAL
+from hsmctl.net.expected_clients import ExpectedClients
+
+
+@dataclass(frozen=True, slots=True)
+class CertificatePaths:
+    """A client certificate and its private key, as paths on the client host."""
+
+    certificate: str
+    key: str
+
+    def on(self, host: str) -> CertificatePaths:
+        """The absolute paths, because applications read them in any folder.
+
+        Raises:
+            UsageError: a path on another machine is relative, or has a blank.
+        """
+        paths = [_path_on(host, path) for path in (self.certificate, self.key)]
+        for path in paths:
+            if path.split() != [path]:
+                raise UsageError(f"{host}: {path}", "hsmctl cannot pass on a path with a blank", "choose another path")
+            if not path.startswith("/"):
+                raise UsageError(f"{host}: {path}", "the path is relative", "give the absolute path on that host")
+        return CertificatePaths(*paths)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ConfigureInputs(Inputs):
+    """One run of the configure tool of a component."""
+
+    host: str
+    component: str
+    options: tuple[str, ...]
+
+
+@dataclass(frozen=True, kw_only=True)
+class FileInputs(Inputs):
+    """A file on a client host."""
+
+    host: str
+    path: str
+    pem: str | None = None
+    """The certificate to write into it."""
+    ca: str | None = None
+    """The file of that certificate on this machine, which earlier versions stored instead."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class EntryInputs(Inputs):
+    """The addresses of one cluster in a configuration that no configure tool can give them to."""
+
+    host: str
+    path: str
+    cluster: str
+    addresses: tuple[str, ...]
+    replaces: str | None = None
+    """The id of the cluster whose entry it takes over."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class CheckInputs(Inputs):
+    """What the components of a client host must have; what is empty is not checked."""
+
+    host: str
+    addresses: tuple[str, ...]
+    certificate: str
+    hsms: int | None = None
+    """How many of the addresses each component needs, if an HSM has an IPv4 and an IPv6 one among them."""
+    cluster: str | None = None
+    """The cluster whose entry is checked in a configuration with several."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class NamedInputs(Inputs):
+    """What any of these steps can name."""
+
+    host: str
+    options: tuple[str, ...] = ()
+    path: str = ""
+    ca: str = ""
+
+
+def set_addresses(host: str, component: str, addresses: Sequence[str]) -> Step:
+    """Write these addresses instead of all others."""
+    return _run_configure(host, component, "-a", *addresses)
+
+
+def address_step(host: str, component: Component, cluster_id: str, addresses: Sequence[str]) -> Step:
+    """Write these addresses for a cluster, and keep the entries of other clusters."""
+    if len(cluster_entries(component)) <= 1:
+        return set_addresses(host, component.name, addresses)
+    path = _path_on(host, component.path)
+    inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses))
+    return _step(AccessAction.EDIT_ADDRESSES, f"write {' '.join(addresses)} for {cluster_id} into {path}", inputs)
+
+
+def switch_step(host: str, component: Component, old_id: str, cluster_id: str, addresses: Sequence[str]) -> Step:
+    """Give an entry another cluster's id and addresses.
+
+    The configure tool's `-a` may keep the old id (UNCONFIRMED), and its `--cluster-id` needs AWS's API on the host.
+    """
+    path = _path_on(host, component.path)
+    inputs = EntryInputs(host=host, path=path, cluster=cluster_id, addresses=tuple(addresses), replaces=old_id)
+    says = f"replace {old_id} with {cluster_id} and {' '.join(addresses)} in {path}"
+    return _step(AccessAction.EDIT_ADDRESSES, says, inputs)
+
+
+def set_certificate(host: str, component: str, pair: CertificatePaths | None) -> tuple[Step, ...]:
+    """Set the client certificate of a component, if one is given."""
+    if pair is None:
+        return ()
+    options = ("--client-cert-hsm-tls-file", pair.certificate, "--client-key-hsm-tls-file", pair.key)
+    return (_run_configure(host, component, *options),)
+
+
+def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
+    """Write the certificate of the customer CA, PEM, to a path on the host.
+
+    Raises:
+        Conflict: the file holds a key.
+    """
+    if holds_key(state.ca_files.get(path, "").encode()):
+        hint = "move the key away, or name another CA file there: configure-cli --hsm-ca-cert FILE"
+        raise Conflict(f"{state.host}: {path}", "it holds a private or secret key", hint)
+    path = _path_on(state.host, path)
+    return _step(
+        AccessAction.INSTALL_CA, f"write the cluster's CA to {path}", FileInputs(host=state.host, path=path, pem=ca)
+    )
+
+
+def client_uses(step: Step, _: StepResults) -> Uses:
+    """The host of a step, and the files that it names on this machine."""
+    inputs = NamedInputs.of(step.inputs)
+    option_files = (value for option, value in pairwise(inputs.options) if option.endswith("-file"))
+    files = [inputs.ca]
+    if inputs.host == LOCAL:
+        files += [inputs.path, *option_files]
+    return Uses(files=tuple(files), clients=(inputs.host,))
+
+
+def check_result(
+    host: str, by_component: Mapping[str, Sequence[str]], pair: CertificatePaths | None, cluster_id: str | None = None
+) -> Step:
+    """Check the host afterwards, with the addresses and the certificate that it must have."""
+    addresses = tuple(
+        dict.fromkeys(address for component_addresses in by_component.values() for address in component_addresses)
+    )
+    hsms = min(map(len, by_component.values()), default=None)
+    certificate = pair.certificate if pair else ""
+    inputs = CheckInputs(host=host, addresses=addresses, certificate=certificate, hsms=hsms, cluster=cluster_id)
+    return _step(AccessAction.CHECK_CLIENT, f"check the configuration of {host}", inputs, Effect.WAIT)
+
+
+def fix_steps(
+    state: ClientState,
+    findings: Sequence[ClientFinding],
+    addresses: Mapping[str, Sequence[str]],
+    ca: str,
+    cluster_id: str = "",
+) -> list[Step]:
+    """The steps for the findings, each once. The availability check and the clock have no step."""
+    components = {component.name: component for component in state.components}
+    steps: list[Step] = []
+    for finding in findings:
+        if finding.fix and finding.component in components:
+            new_steps = _steps_for(finding.what, state, components[finding.component], addresses, ca, cluster_id)
+            steps += [step for step in new_steps if step not in steps]
+    # AWS's guide puts the CA file in place before a configure tool runs.
+    return sorted(steps, key=lambda step: step.action != AccessAction.INSTALL_CA)
+
+
+def _steps_for(
+    what: str,
+    state: ClientState,
+    component: Component,
+    addresses: Mapping[str, Sequence[str]],
+    ca: str,
+    cluster_id: str,
+) -> list[Step]:
+    """The steps that fix one finding of a component."""
+    if what == "CA":
+        return [install_ca_step(state, path, ca) for path in ca_files_of(component, cluster_id)]
+    if what == "mode":
+        return [_restrict_mode(state.host, component.path)]
+    if not component.own_tool:  # only a configure tool fixes the other findings
+        return []
+    if what in FIXED_BY_ADDRESSES:
+        return [address_step(state.host, component, cluster_id, addresses[component.name])]
+    if what == "retry mode":
+        return [_run_configure(state.host, component.name, "--default-retry-mode", "standard")]
+    return []
+
+
+def ca_files_of(component: Component, cluster_id: str) -> list[str]:
+    """The CA files that a component uses for a cluster."""
+    return [entry.ca_file for entry in cluster_entries(component, cluster_id) if entry.ca_file]
+
+
+def _path_on(host: str, path: str) -> str:
+    """The path as a plan stores it: on this machine it must not depend on the current folder."""
+    if host == LOCAL:
+        return absolute(path)
+    return path
+
+
+def _run_configure(host: str, component: str, *options: str) -> Step:
+    says = f"configure-{component} {' '.join(options)}"
+    return _step(AccessAction.CONFIGURE_CLIENT, says, ConfigureInputs(host=host, component=component, options=options))
+
+
+def _restrict_mode(host: str, path: str) -> Step:
+    path = _path_on(host, path)
+    return _step(AccessAction.CLOSE_FILE, f"make {path} writable by its owner only", FileInputs(host=host, path=path))
+
+
+def _step(action: str, says: str, inputs: Inputs, effect: Effect = Effect.CHANGE) -> Step:
+    return Step(action=action, says=says, effect=effect, inputs=inputs.stored())
+
+
+def writes_addresses(step: Step) -> bool:
+    """Say whether a step replaces the addresses of HSMs."""
+    return step.action == AccessAction.EDIT_ADDRESSES or "-a" in NamedInputs.of(step.inputs).options
+
+
+class ClientSteps(Service):
+    """Runs the steps of client plans on their hosts."""
+
+    def playbook(self) -> Playbook:
+        """How the steps of client plans are run."""
+        return Playbook(
+            {
+                AccessAction.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None, uses=client_uses),
+                AccessAction.EDIT_ADDRESSES: Runner(self._edit_addresses, lambda _, __: None, uses=client_uses),
+                AccessAction.INSTALL_CA: Runner(self._install_ca, lambda _, __: None, uses=client_uses),
+                AccessAction.CLOSE_FILE: Runner(self._close_file, lambda _, __: None, uses=client_uses),
+                AccessAction.CHECK_CLIENT: Runner(self._check, uses=client_uses),
+                **self.use(KeyPackages).runners,
+            }
+        )
+
+    def run(self, *steps: Step) -> None:
+        """Run steps that configure a host, as part of a larger step."""
+        runners = self.playbook().runners
+        for step in steps:
+            list(runners[step.action].run(step, {}))
+
+    def _configure(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        run = ConfigureInputs.of(step.inputs)
+        yield f"running configure-{run.component} on {run.host}"
+        self.connection.clients.configure(run.host, run.component, list(run.options))
+        return {}
+
+    def _edit_addresses(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        edit = EntryInputs.of(step.inputs)
+        yield f"writing {edit.path} on {edit.host}"
+        self.connection.clients.edit_addresses(edit.host, edit.path, edit.cluster, edit.addresses, edit.replaces)
+        return {}
+
+    def _close_file(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        file = FileInputs.of(step.inputs)
+        yield f"changing the mode of {file.path} on {file.host}"
+        self.connection.clients.close_file(file.host, file.path)
+        return {}
+
+    def _install_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        file = FileInputs.of(step.inputs)
+        yield f"writing {file.path} on {file.host}"
+        pem = file.pem or self.use(ClientChecks).customer_cas(results.get("cluster_id")).own(file.ca or "")
+        self.connection.clients.install_ca(file.host, file.path, pem)
+        return {}
+
+    def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Check that the host is configured now.
+
+        Raises:
+            Partial: a component is not.
+        """
+        yield "checking the configuration"
+        expected = CheckInputs.of(step.inputs)
+        state = self.connection.clients.look(expected.host)
+        self.use(ExpectedClients).remember(state)
+        self.use(ClientChecks).remember_left_clusters(state)
+        wrong_components = [
+            component.name for component in state.components if component.own_tool and not _is_set(component, expected)
+        ]
+        if wrong_components:
+            why = f"the configuration is still wrong: {', '.join(wrong_components)}"
+            raise Partial(state.host, why, Command("client check", state.host, cluster=SAME_CLUSTER))
+        return {"client": state.host}
+
+
+def _is_set(component: Component, expected: CheckInputs) -> bool:
+    return _has_addresses(component, expected) and _has_certificate(component, expected.certificate)
+
+
+def _has_addresses(component: Component, expected: CheckInputs) -> bool:
+    allowed = set(expected.addresses)
+    if not allowed:
+        return True
+    addresses = configured_addresses(component, expected.cluster)
+    return addresses <= allowed and len(addresses) >= (expected.hsms or len(allowed))
+
+
+def _has_certificate(component: Component, path: str) -> bool:
+    if not path:
+        return True
+    return {entry.client_certificate for entry in cluster_entries(component)} == {path}
