@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
+from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, HsmctlError, TimedOut, Unreachable
@@ -24,6 +25,7 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.key_availability import KeyAvailability
+from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
@@ -146,6 +148,8 @@ class StatusChecks(Service):
             facts = Facts(
                 cluster=cluster,
                 at=now,
+                size=IntendedSize.of(self.connection.context_of(cluster)),
+                section=own_section(self.context, cluster, lambda: clusters),
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
                 checked_users=self.connection.context_of(cluster).checked_users,

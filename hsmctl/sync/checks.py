@@ -16,6 +16,8 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER, set_token_cluster
+from hsmctl.cluster.parked import ParkedClusters
+from hsmctl.cluster.rules.parking import Parking
 from hsmctl.connection import Connection, Service
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
@@ -28,7 +30,7 @@ from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
 from hsmctl.sync.rules.copies import tokens_to_count
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge_parked
 from hsmctl.sync.rules.history import past_comparison, past_evidence
 from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
 from hsmctl.sync.rules.request import Requirements, SyncRequest
@@ -212,10 +214,13 @@ class SyncChecks(Service):
         """
         checks = self.use(EvidenceChecks)
         began = self.clock.now()
+        if parking := self._parking(cluster, deadline):
+            return judge_parked(cluster.cluster_id, parking, began)
         memory = checks.recall(cluster)
         report = checks.read(cluster, levels, memory, host, deadline, may_prompt=may_prompt, absent_users=absent_users)
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
-        self._remember(cluster.cluster_id, memory, report.observation)
+        if cluster.member_count:  # `status` sees by itself that there is no HSM, and when that ends
+            self._remember(cluster.cluster_id, memory, report.observation)
         report = checks.with_steps(cluster, report, memory)
         self._record(past_evidence(report, report.observation.at if report.observation else began), frozenset())
         return report
@@ -244,6 +249,12 @@ class SyncChecks(Service):
         self._remember_comparison(result, memory)
         return result
 
+    def _parking(self, cluster: Cluster, deadline: float | None) -> Parking | None:
+        if cluster.active_hsms:
+            return None
+        until = deadline or self.clock.monotonic() + EVIDENCE_SECONDS
+        return within(lambda: self.use(ParkedClusters).parking(cluster), "AWS", clock=self.clock, deadline=until)
+
     def _evidence(self, target: Target, request: SyncRequest, levels: frozenset[EvidenceLevel]) -> EvidenceResult:
         """Without a time limit, a command has time for typing a password and for a host that lists many keys."""
         deadline = self._deadline(target, request)
@@ -261,6 +272,8 @@ class SyncChecks(Service):
         deadline = began + (request.seconds or EVIDENCE_SECONDS)
         self._extend_time_limit(request, EVIDENCE_SECONDS)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
+        if self._parking(cluster, deadline):
+            return self._evidence(target, request, sources.levels)
         deadline = began + (request.seconds or each_hsm_seconds(len(cluster.active_hsms)))
         self._extend_time_limit(request, deadline - began)
         try:

@@ -15,7 +15,8 @@ from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.errors import Unreachable
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
-from hsmctl.cluster.rules.parking import parking_backup
+from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.cluster.rules.parking import find_parking
 from hsmctl.cluster.rules.scale import balanced_counts
 from hsmctl.connection import Connection
 from hsmctl.status.status import StatusChecks, StatusOptions
@@ -41,6 +42,11 @@ class ParkingPlane(FakePlane):
         if address in self.taken:
             raise CloudHsmRefusal("cloudhsm:CreateHsm refused", "the address is in use")
         return super().create_hsm(cluster_id, zone, address)
+
+
+def parking_backup(cluster, operations, backups):
+    parking = find_parking(cluster, IntendedSize(), operations, backups, backups[0].created)
+    return parking and parking.backup
 
 
 def scale(connection: Connection, total: int) -> dict[str, str]:

@@ -17,6 +17,7 @@ from hsmctl.base.errors import TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
+from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
@@ -87,10 +88,10 @@ def test_each_state_of_a_cluster_has_its_next_step(state, cause, next_step):
 
 
 def test_hsms_are_counted_and_an_unknown_state_is_not_waited_for():
-    assert [finding.brief for finding in of_hsms(three_hsms())] == ["active"]
-    assert [finding.severity for finding in of_hsms(NO_HSMS)] == ["critical"]
+    assert [finding.brief for finding in of_hsms(three_hsms(), IntendedSize())] == ["active"]
+    assert [finding.severity for finding in of_hsms(NO_HSMS, IntendedSize())] == ["critical"]
     resting = replace(three_hsms().hsms[0], state=HsmState("resting"))
-    problem, *_ = of_hsms(replace(three_hsms(), hsms=(resting,)))
+    problem, *_ = of_hsms(replace(three_hsms(), hsms=(resting,)), IntendedSize())
     assert "does not know the state" in problem.suggestion.says
 
 

@@ -1,40 +1,104 @@
 """Parking: a cluster that was scaled to zero on purpose keeps its keys in a backup, and its clients keep old addresses.
 
-AWS does not say why a cluster has no HSMs, or which addresses they had; the operations in the journal do.
+AWS does not say why a cluster has no HSMs, or which addresses they had; its intended size and the journal do.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
 
-from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion, hsm_deletions
+from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.client_check import ClientState
 
+_EXPIRY_NOTICE = timedelta(days=7)
+_WITHOUT_KEYS = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS, HsmState.DELETED)
 
-def parking_backup(cluster: Cluster, operations: Sequence[Operation], backups: Sequence[Backup]) -> Backup | None:
-    """The READY backup in which a cluster is parked; None if it is not parked.
+
+@dataclass(frozen=True, slots=True)
+class Parking:
+    """Where the keys are while a cluster has no HSM on purpose."""
+
+    backup: Backup | None
+    """The READY backup that has them."""
+    risk: str = ""
+    """What is known to threaten them."""
+    fix: Fix = NO_FIX
+
+    @property
+    def says(self) -> str:
+        """The state of the cluster, to follow its name."""
+        if self.backup is None:
+            return "parked without HSMs"
+        return f"parked without HSMs; its keys are in {self.backup.backup_id}"
+
+
+def find_parking(
+    cluster: Cluster,
+    size: IntendedSize,
+    operations: Sequence[Operation],
+    backups: Sequence[Backup] | None,
+    now: datetime,
+) -> Parking | None:
+    """Return how a cluster is parked, or None. A stated size decides; without one, hsmctl must have parked it.
+
+    `backups` is None if they were not read.
+    """
+    if cluster.state is not ClusterState.ACTIVE:
+        return None
+    if size.min_hsms is None:
+        is_parked = _is_parked_by_hsmctl(cluster, operations, backups or ())
+    else:
+        is_parked = size.min_hsms == 0 and all(hsm.state in _WITHOUT_KEYS for hsm in cluster.hsms)
+    if not is_parked:
+        return None
+    if backups is None:
+        return Parking(None)
+    return _judge_last_backup(cluster, backups, now)
+
+
+def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Parking:
+    """Only the newest backup has every key, so an older one does not make up for its deletion."""
+    restorable = [backup for backup in backups if backup.state in (BackupState.READY, BackupState.PENDING_DELETION)]
+    last = max(restorable, key=lambda backup: str(backup.created), default=None)
+    if last is None:
+        fix = Fix(says="look for a copy in another region, or ask AWS Support; see hsmctl help recovery")
+        return Parking(None, "the parked cluster has no READY backup", fix)
+    if last.state is BackupState.PENDING_DELETION:
+        restore = Fix(command=Command("backup restore", last.backup_id, cluster=None))
+        return Parking(None, f"the parked cluster's last backup, {last.backup_id}, is being deleted", restore)
+    if last.never_expires or not (last.created and cluster.backup_retention_days):
+        return Parking(last)
+    retention = timedelta(days=cluster.backup_retention_days)
+    expires = last.created + retention
+    if expires - now > min(_EXPIRY_NOTICE, retention / 2):
+        return Parking(last)
+    risk = f"the parked cluster's last backup, {last.backup_id}, is within its retention only until {expires:%Y-%m-%d}"
+    return Parking(last, risk, Fix(command=Command("backup retain", last.backup_id, cluster=None)))
+
+
+def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], backups: Sequence[Backup]) -> bool:
+    """Whether the journal has the deletion of the last HSM, and the backup of that HSM is READY.
 
     A later backup means that the cluster has had HSMs again, and that something else removed them.
     """
     parking, later_operations = _last_parking(cluster, operations)
-    if (
-        parking is None
-        or cluster.state is not ClusterState.ACTIVE
-        or existing_hsms(cluster)
-        or _creations(later_operations)
-    ):
-        return None
+    if parking is None or existing_hsms(cluster) or _creations(later_operations):
+        return False
     backup = next((candidate for candidate in backups if candidate.backup_id == parking.found.get("backup_id")), None)
     if backup is None or backup.state is not BackupState.READY:
-        return None
+        return False
     known_until = max(filter(None, (backup.created, parking.updated_at)), default=None)
     has_later_backup = any(known_until and other.created and other.created > known_until for other in backups)
-    return None if has_later_backup else backup
+    return not has_later_backup
 
 
 def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[str, Sequence[str]]:

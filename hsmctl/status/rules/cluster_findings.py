@@ -6,11 +6,15 @@ from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState
+from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import value_or
 from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.text_format import counted
+from hsmctl.cluster.rules.intended_size import IntendedSize, active_zones
 from hsmctl.cluster.rules.offline_ca import continuation
+from hsmctl.cluster.rules.parking import Parking
+from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
 
@@ -82,19 +86,35 @@ def _wait(cluster: Cluster) -> Fix:
     return Fix(command=Command("timeline", cluster=cluster.cluster_id), says="wait, or see who started the change")
 
 
-def of_parking(cluster: Cluster, backup: Backup) -> Problem:
-    """The finding about a parked cluster, instead of those about its state and its HSMs."""
-    return Problem(
+def of_parking(cluster: Cluster, parking: Parking) -> Iterator[Problem]:
+    """The findings about a parked cluster, instead of those about its state, its size and the age of its backups."""
+    yield Problem(
         topic=StatusTopic.STATE,
         severity=StatusSeverity.OK,
         cause=Cause.PARKED,
         brief="parked",
-        says=f"parked without HSMs; its keys are in {backup.backup_id}",
+        says=parking.says,
         fix=Fix(command=Command("cluster scale", cluster=cluster.cluster_id, options={"--to": "2"})),
     )
+    for hsm in existing_hsms(cluster):
+        yield _of_inactive_hsm(cluster, hsm)
+    if not parking.risk:
+        return
+    problem = Problem(
+        topic=StatusTopic.BACKUP,
+        severity=StatusSeverity.CRITICAL,
+        cause=Cause.MISSING,
+        brief="no backup",
+        says=parking.risk,
+        fix=parking.fix,
+    )
+    if parking.backup is None:
+        yield problem
+    else:
+        yield replace(problem, severity=StatusSeverity.WARNING, cause=Cause.EXPIRY, brief="expires")
 
 
-def of_hsms(cluster: Cluster) -> Iterator[Problem]:
+def of_hsms(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
     """Findings about the states of HSMs, and how many of them work."""
     for hsm in cluster.hsms:
         if hsm.state is not HsmState.ACTIVE:
@@ -110,7 +130,7 @@ def of_hsms(cluster: Cluster) -> Iterator[Problem]:
             brief="no active HSM",
             says="no HSM is active, so no key can be used",
         )
-    elif len(active) == 1:
+    elif len(active) == 1 and size.hsms > 1:
         yield Problem(
             topic=StatusTopic.HSM,
             severity=StatusSeverity.WARNING,
@@ -119,8 +139,18 @@ def of_hsms(cluster: Cluster) -> Iterator[Problem]:
             says=f"only {active[0].hsm_id} is active; if it fails, the cluster is down. "
             "Clients can use keys only with their key availability check off",
         )
+    elif len(active) < size.hsms:
+        yield Problem(
+            topic=StatusTopic.HSM,
+            severity=StatusSeverity.WARNING,
+            cause=Cause.TOO_FEW,
+            brief="too few HSMs",
+            says=f"only {len(active)} HSMs are active (min_hsms is {size.hsms})",
+        )
     elif len(active) == len(cluster.hsms):
         says = f"{len(active)} HSMs are active"
+        if len(active) == 1:
+            says = f"1 HSM is active (min_hsms is {size.hsms})"
         yield Problem(topic=StatusTopic.HSM, severity=StatusSeverity.OK, brief="active", says=says)
 
 
@@ -144,23 +174,22 @@ def _of_inactive_hsm(cluster: Cluster, hsm: Hsm) -> Problem:
     return problem
 
 
-def of_zones(cluster: Cluster) -> Iterator[Problem]:
-    """Whether the cluster survives the loss of a zone."""
-    if not cluster.state.in_service:
+def of_zones(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
+    """Whether the HSMs are in enough AZs. A single HSM that is not intended is reported as that alone."""
+    zones = active_zones(cluster)
+    lacks_second_hsm = len(cluster.active_hsms) == 1 and size.hsms > 1
+    if not cluster.state.in_service or not zones or lacks_second_hsm:
         return
-    zones = sorted({hsm.zone for hsm in cluster.active_hsms})
-    if len(zones) > 1:
-        says = f"active HSMs in {len(zones)} AZs"
-        yield Problem(topic=StatusTopic.ZONES, severity=StatusSeverity.OK, brief=f"{len(zones)} AZs", says=says)
-    elif len(cluster.active_hsms) > 1:
-        yield Problem(
-            topic=StatusTopic.ZONES,
-            severity=StatusSeverity.WARNING,
-            cause=Cause.TOO_FEW,
-            brief="single AZ",
-            says=f"all active HSMs are in {zones[0]}; if this AZ fails, the cluster is down",
-            fix=Fix(command=Command("cluster scale", cluster=cluster.cluster_id, options={"--per-az": "1"})),
-        )
+    brief = counted(len(zones), "AZ")
+    finding = Problem(topic=StatusTopic.ZONES, severity=StatusSeverity.OK, brief=brief, says=f"active HSMs in {brief}")
+    problem = replace(finding, severity=StatusSeverity.WARNING, cause=Cause.TOO_FEW)
+    if len(zones) >= size.zones:
+        yield finding
+    elif len(zones) == 1:
+        says = f"all active HSMs are in {zones[0]}; if this AZ fails, the cluster is down"
+        yield replace(problem, brief="single AZ", says=says)
+    else:
+        yield replace(problem, brief="too few AZs", says=f"active HSMs in only {brief} (min_azs is {size.zones})")
 
 
 def of_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:

@@ -210,7 +210,7 @@ def of_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
 def of_capacity(facts: Facts) -> Iterator[Problem]:
     """Used part of each limit of this HSM type, in percent; none of these limits can be raised."""
     if facts.cluster.hsms:
-        yield _of_hsm_limit(len(facts.cluster.hsms))
+        yield _of_hsm_limit(facts)
     hsm_limits = limits(facts.cluster.hsm_type)
     counts = facts.coverage.value.evidence.counts if isinstance(facts.coverage, Ok) else {}
     total = max(counts.get(KEY_METRIC, {}).values(), default=None)
@@ -244,16 +244,21 @@ def _of_asymmetric_limit(facts: Facts, count: AsymmetricKeys, limit: int) -> Pro
     )
 
 
-def _of_hsm_limit(count: int) -> Problem:
+def _of_hsm_limit(facts: Facts) -> Problem:
+    """Judge the number of HSMs, which is no problem near the limit if so many are intended."""
+    count = len(facts.cluster.hsms)
     finding = _of_limit("HSMs", count, HSMS)
+    in_order = replace(finding, severity=StatusSeverity.OK, cause=Cause.NONE, suggestion=NO_FIX)
     if count > HSMS:  # the limit does not hold here, as in the lab
-        says = f"{count} HSMs; AWS allows {HSMS}"
-        return replace(
-            finding, severity=StatusSeverity.OK, cause=Cause.NONE, says=says, usage=f"{count} HSMs", suggestion=NO_FIX
-        )
+        return replace(in_order, says=f"{count} HSMs; AWS allows {HSMS}", usage=f"{count} HSMs")
+    active_count = len(facts.cluster.active_hsms)
+    if finding.severity is StatusSeverity.OK or active_count <= facts.size.hsms:
+        return in_order
     if count == HSMS:
-        return replace(finding, says=f"{finding.says}: no more can be added")
-    return finding
+        finding = replace(finding, says=f"{finding.says}: no more can be added")
+    accept = facts.section.command({"min_hsms": str(active_count)})
+    says = "this limit cannot be raised; if so many HSMs are intended, state that"
+    return replace(finding, suggestion=Fix(command=accept, says=says))
 
 
 def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:

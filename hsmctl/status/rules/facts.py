@@ -12,8 +12,11 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
+from hsmctl.base.settings.hints import CLUSTER_ID, ClusterSection
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
+from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.cluster.rules.parking import Parking, find_parking
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.state.rules.observation import RECENT, Memory, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
@@ -74,6 +77,9 @@ class Facts:
 
     cluster: Cluster
     at: datetime
+    size: IntendedSize = field(default_factory=IntendedSize)
+    section: ClusterSection = field(default_factory=lambda: ClusterSection(CLUSTER_ID))
+    """Where its own settings are written."""
     clients: frozenset[str] = frozenset()
     """The names of the clients that the context gives the cluster."""
     context_clients: frozenset[str] = frozenset()
@@ -116,6 +122,12 @@ class Facts:
         if own_look and memory.position <= own_look.follows:
             return *memory.observations, own_look
         return memory.observations
+
+    @property
+    def parking(self) -> Parking | None:
+        """How the cluster is parked; None unless it is known to be."""
+        backups = value_or(self.backups, None)
+        return find_parking(self.cluster, self.size, value_or(self.operations, ()), backups, self.at)
 
     @property
     def open_problems(self) -> tuple[OpenProblem, ...]:

@@ -7,24 +7,28 @@ from dataclasses import replace
 
 from hsmctl.base.command import Command
 from hsmctl.base.fix import NO_FIX
+from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 from hsmctl.sync.rules.evidence.observed import MOST_DETAILED
 from hsmctl.sync.rules.next_steps import (
     Steps,
-    add_hsm_steps,
     changing_cluster_steps,
     failed_hsm_steps,
+    growth_step,
     hold_step,
     moving_hsm_step,
+    size_steps,
     with_next_steps,
 )
 from hsmctl.sync.rules.repair_list import Repair, listed_steps, repair_of_finding, repair_of_hsm
 from hsmctl.sync.rules.situation import Situation
 
 
-def add_steps(problems: Sequence[Problem], situation: Situation) -> list[Problem]:
+def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
     """The problems with their steps. That of a hold depends on the others."""
+    situation = facts.situation
     findings = iter(with_next_steps([problem.details for problem in problems if problem.details], situation))
     advised: list[Problem] = []
     for problem in problems:
@@ -33,7 +37,7 @@ def add_steps(problems: Sequence[Problem], situation: Situation) -> list[Problem
             repair = repair_of_finding(finding, situation) if len(advised) < MOST_DETAILED else None
             advised.append(_with_steps(replace(problem, details=finding), finding.steps, repair))
         else:
-            advised.append(_with_hsm_steps(problem, situation))
+            advised.append(_with_hsm_steps(problem, situation, facts))
     key_steps = [problem.steps for problem in advised if _needs_hold(problem)]
     return [
         _with_steps(problem, (hold_step(situation, key_steps),)) if problem.cause is Cause.HELD else problem
@@ -58,10 +62,10 @@ def _needs_hold(problem: Problem) -> bool:
     return problem.topic is StatusTopic.KEYS and problem.severity is not StatusSeverity.OK
 
 
-def _with_hsm_steps(problem: Problem, situation: Situation) -> Problem:
+def _with_hsm_steps(problem: Problem, situation: Situation, facts: Facts) -> Problem:
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == problem.about), None)
     if hsm is None or problem.topic is not StatusTopic.HSM:
-        return _with_steps(problem, _cluster_steps(problem, situation))
+        return _with_steps(problem, _cluster_steps(problem, situation, facts))
     steps: Steps = ()
     if hsm in situation.failed_hsms:
         steps = failed_hsm_steps(hsm, situation)
@@ -70,12 +74,14 @@ def _with_hsm_steps(problem: Problem, situation: Situation) -> Problem:
     return _with_steps(problem, steps, repair_of_hsm(hsm, steps, situation))
 
 
-def _cluster_steps(problem: Problem, situation: Situation) -> Steps:
+def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Steps:
     """While an HSM has failed, a plain `hsm add` or `cluster scale` is refused: too few HSMs need its replacement."""
-    if problem.cause is Cause.TOO_FEW and problem.topic is not StatusTopic.ZONES:
-        return changing_cluster_steps(situation) or add_hsm_steps(situation)
+    if problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.KMS:  # no setting changes what KMS needs
+        return changing_cluster_steps(situation) or (growth_step(situation, IntendedSize()),)
+    if problem.cause is Cause.TOO_FEW:
+        return changing_cluster_steps(situation) or size_steps(situation, facts.size, facts.section)
     is_degraded = problem.topic is StatusTopic.STATE and problem.cause is Cause.STATE and situation.failed_hsms
-    if problem.cause is Cause.TOO_FEW or (is_degraded and situation.cluster.state.in_service):
+    if is_degraded and situation.cluster.state.in_service:
         return changing_cluster_steps(situation)
     return ()
 

@@ -13,10 +13,9 @@ from datetime import timedelta
 from functools import partial
 from typing import TypeVar
 
-from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
-from hsmctl.cluster.rules.parking import parking_backup
 from hsmctl.state.rules.observation import Memory, Method, Topic
 from hsmctl.status.rules.causes import with_parts
 from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach, of_skipped_hosts
@@ -90,7 +89,7 @@ class ClusterStatus:
 def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> ClusterStatus:
     """Evaluate the facts about a cluster; `oldest_backup` is the maximum age of its newest backup."""
     findings = add_steps(
-        _with_comparison(list(allow_time_to_start(_findings(facts, oldest_backup), facts)), facts), facts.situation
+        _with_comparison(list(allow_time_to_start(_findings(facts, oldest_backup), facts)), facts), facts
     )
     if interrupted_ids := value_or(facts.open_operations, ()):
         findings = [with_resumption(finding, interrupted_ids[0]) for finding in findings]
@@ -144,19 +143,21 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     troubled_clients = {path.client for path in paths if path.severity is StatusSeverity.CRITICAL}
     troubled_clients |= {problem.client for problem in clients}
 
-    if parked_in := _parking_backup(facts):
-        yield of_parking(cluster, parked_in)
+    parking = facts.parking
+    if parking:
+        yield from of_parking(cluster, parking)
     else:
         yield continue_as_begun(of_state(cluster), facts)
-        yield from of_hsms(cluster)
-    yield from of_zones(cluster)
+        yield from of_hsms(cluster, facts.size)
+    yield from of_zones(cluster, facts.size)
     yield from _from(facts.unhealthy, StatusTopic.HSM, "health", partial(of_health, cluster))
     for finding in _from(facts.coverage, StatusTopic.KEYS, "keys", partial(of_coverage, facts, stored)):
         if finding.client not in troubled_clients:
             yield finding
     yield from _from(facts.memory, StatusTopic.KEYS, "last check", lambda _: of_last_check(facts, troubled_clients))
     yield from _from(facts.stores, StatusTopic.KMS, "KMS stores", partial(of_key_stores, cluster))
-    yield from _from(facts.backups, StatusTopic.BACKUP, "backups", partial(of_backup, facts, oldest_backup))
+    if not parking or isinstance(facts.backups, Failed):
+        yield from _from(facts.backups, StatusTopic.BACKUP, "backups", partial(of_backup, facts, oldest_backup))
     yield from _from(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
     yield from _from(facts.expiries, StatusTopic.CERTIFICATE, "certificates", partial(of_certificates, facts.at))
     yield from paths
@@ -217,12 +218,6 @@ def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
         return finding.at is not None and finding.at <= comparison.at
     is_count_problem = finding.about == KEY_METRIC and finding.severity is not StatusSeverity.OK
     return is_count_problem and comparison.saw_every_key and bool(comparison.problems)
-
-
-def _parking_backup(facts: Facts) -> Backup | None:
-    if isinstance(facts.operations, Ok) and isinstance(facts.backups, Ok):
-        return parking_backup(facts.cluster, facts.operations.value, facts.backups.value)
-    return None
 
 
 def _not_asked(facts: Facts) -> tuple[str, ...]:

@@ -199,6 +199,8 @@ def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]
         gap = from_details(problem.finding.details)
         if gap and problem.standing is Standing.OLD and not (facts.clients and facts.cluster.hsms):
             continue  # the host or the HSMs that it could not read are gone
+        if gap and facts.parking:
+            continue  # there is nothing to read
         which = "last" if problem.found_in is last else "earlier"
         result = replace(
             _of_sentence(problem, facts), brief=problem.found_in.verdict, says=f"{which} {problem.finding.says}"
@@ -275,6 +277,8 @@ def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> It
     """A key that was being copied at an earlier check. Once it is no longer new, nobody knows whether it arrived."""
     if isinstance(facts.coverage, Ok) and _are_equal_after(facts.coverage.value, at):
         return
+    if facts.parking:
+        return  # no check can tell before it has HSMs again
     problem = _of_finding(finding, at)
     if facts.at - (finding.made_after or finding.since or at) < SETTLED:
         yield problem

@@ -173,12 +173,13 @@ def _row(finding: CoverageFinding) -> EvidenceRow:
 
 def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
     """The result as text."""
-    if coverage.verdict == SyncVerdict.NO_DIFFERENCE_SEEN:
+    has_passed = coverage.verdict in (SyncVerdict.NO_DIFFERENCE_SEEN, SyncVerdict.PARKED)
+    if has_passed:
         yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {coverage.not_checked or ''}".strip()
     yield from problem_lines(_problems(coverage, page))
     yield from (f"{Mark.ATTENTION.glyph} Skipped a client host: {says}" for says in coverage.skipped_hosts)
     yield from ("  next: " + step for step in coverage.skipped_host_steps)
-    if coverage.verdict != SyncVerdict.NO_DIFFERENCE_SEEN:
+    if not has_passed:
         yield ""
         yield f"{coverage.verdict.capitalize()}. {coverage.checked}"
         if not page.wide and any(row.evidence or row.next_steps for row in coverage.findings):

@@ -13,8 +13,10 @@ from datetime import UTC, datetime, timedelta
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.fix import Fix
+from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.text_format import brief, counted, printable
 from hsmctl.cluster.rules.count_gaps import SETTLED
+from hsmctl.cluster.rules.intended_size import IntendedSize, active_zones
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
@@ -261,11 +263,32 @@ def unconnected_step(host: str, probe: str, situation: Situation) -> NextStep:
     return replace(_support(situation, why), due=True)
 
 
-def add_hsm_steps(situation: Situation) -> Steps:
-    """The step for a cluster with too few HSMs."""
-    options = {"--update-clients": situation.has_client_hosts}
-    command = Command("hsm add", cluster=situation.cluster.cluster_id, options=options)
-    return _in_order(NextStep(StepAction.REPLACE, "Add an HSM", "It is billed by the hour.", command))
+def size_steps(situation: Situation, size: IntendedSize, section: ClusterSection) -> Steps:
+    """Return the choice for a cluster with too few HSMs or AZs: to grow, or to state that its size is intended."""
+    growth = growth_step(situation, size)
+    if not (size.hsms or situation.cluster.active_hsms):  # that is stated already
+        return (growth,)
+    command = section.command(size.lowered_settings(situation.cluster))
+    return growth, NextStep(StepAction.REPLACE, "Or state that this size is intended", "", command, due=True)
+
+
+def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
+    """Return the step towards this size. It removes no HSM, however many an AZ has."""
+    cluster = situation.cluster
+    options: dict[str, OptionValue] = {"--update-clients": situation.has_client_hosts}
+    used_zones = active_zones(cluster)
+    if len(cluster.active_hsms) < max(size.hsms, 1):
+        command = Command("hsm add", cluster=cluster.cluster_id, options=options)
+        return NextStep(StepAction.REPLACE, "Add an HSM", "It is billed by the hour.", command, due=True)
+    if len(cluster.subnets) < size.zones:
+        says = (
+            f"The cluster has {counted(len(cluster.subnets), 'subnet')} and none can be added, so only a restore to a "
+            "new cluster reaches another AZ; see hsmctl help recovery"
+        )
+        return NextStep(StepAction.REPLACE, "", says, due=True)
+    new_zones = tuple(sorted(cluster.subnets.keys() - used_zones))[: size.zones - len(used_zones)]
+    command = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": new_zones, **options})
+    return NextStep(StepAction.REPAIR, addition_title(new_zones), "HSMs are billed by the hour.", command, due=True)
 
 
 def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:

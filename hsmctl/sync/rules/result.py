@@ -65,6 +65,8 @@ def evidence_result(
 ) -> EvidenceResult:
     """The result of a cluster's evidence under these requirements."""
     code = report.exit_code
+    if report.parking:  # it has no keys to list
+        requirements = Requirements()
     if requirements.listed_keys:
         report = require_keys(report, required)
         code = settled_exit(report)

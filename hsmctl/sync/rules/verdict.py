@@ -14,5 +14,7 @@ class SyncVerdict(OpenScale):
     ATTRIBUTES_DIFFER = "attributes differ", Mark.ATTRIBUTES, Level.WARNING, ExitCode.NO
     INCOMPLETE = "incomplete", Mark.UNREADABLE, Level.WARNING, ExitCode.PARTIAL
     UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.UNKNOWN
+    PARKED = "parked", Mark.UNPROVEN
+    """The cluster has no HSM on purpose, so nothing was compared."""
     NO_DIFFERENCE_SEEN = "no difference seen", Mark.REPORTED
     IN_SYNC = "in sync", Mark.PROVED

@@ -6,7 +6,7 @@ A known error counts more than missing evidence. Reported evidence alone never l
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 
 from hsmctl.aws.metrics import Sample
@@ -14,6 +14,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.text_format import counted, counted_of, user_names
 from hsmctl.cluster.rules.count_gaps import gap_series
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
+from hsmctl.cluster.rules.parking import Parking
 from hsmctl.state.rules.observation import Observation
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -70,6 +71,7 @@ class CoverageReport:
     key_trend: GapTrend = field(default_factory=GapTrend)
     observation: Observation | None = None
     """What is stored of it; None if it only counted."""
+    parking: Parking | None = None
 
     @property
     def smallest_gap(self) -> int:
@@ -106,6 +108,8 @@ class CoverageReport:
                 sentence += f" (and {counted(len(problems) - 1, 'more problem')})"
             return sentence
         evidence = self.evidence
+        if self.parking:
+            return f"The cluster is {self.parking.says}"
         hsms = counted(len(evidence.active), "HSM")
         if scope := evidence.key_scope:
             return f"No differences found in {scope.keys}, on {hsms}"
@@ -231,6 +235,17 @@ def judge(evidence: ClusterEvidence, vanished: Sequence[CoverageFinding] = ()) -
         full_scope=full,
         key_trend=key_counts.trend,
     )
+
+
+def judge_parked(cluster_id: str, parking: Parking, now: datetime) -> CoverageReport:
+    """Return the report on a parked cluster, which passes while a backup keeps its keys safe."""
+    report = replace(judge(ClusterEvidence(cluster_id=cluster_id, active=(), at=now)), parking=parking)
+    if not parking.risk:
+        return replace(report, findings=(), verdict=SyncVerdict.PARKED)
+    (no_hsm,) = report.findings
+    headline = parking.risk[0].upper() + parking.risk[1:]
+    finding = replace(no_hsm, says=parking.risk, headline=headline, repair=parking.fix.command or parking.fix.says)
+    return replace(report, findings=(finding,))
 
 
 def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:

@@ -1,0 +1,60 @@
+"""The size that a cluster is meant to have. Checks and audits judge by it; the guards of changes do not."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.settings import Context
+
+REDUNDANT = 2
+"""The fewest HSMs, and AZs, with which a cluster survives one failure."""
+
+
+@dataclass(frozen=True, slots=True)
+class IntendedSize:
+    """The settings `min_hsms` and `min_azs` of one cluster; None where the operator has stated nothing."""
+
+    min_hsms: int | None = None
+    min_azs: int | None = None
+
+    @classmethod
+    def of(cls, context: Context) -> IntendedSize:
+        """Read the size from the context as it applies to the cluster."""
+        return cls(context.min_hsms, context.min_azs)
+
+    @property
+    def hsms(self) -> int:
+        """The fewest ACTIVE HSMs that raise no alarm."""
+        if self.min_hsms is None:
+            return REDUNDANT
+        return self.min_hsms
+
+    @property
+    def zones(self) -> int:
+        """The fewest AZs with an ACTIVE HSM that raise no alarm, unless the cluster is parked."""
+        if self.min_azs is None:
+            return min(self.hsms, REDUNDANT)
+        return self.min_azs
+
+    def is_met_by(self, cluster: Cluster) -> bool:
+        """Whether the cluster has enough ACTIVE HSMs in enough AZs."""
+        return len(cluster.active_hsms) >= self.hsms and len(active_zones(cluster)) >= self.zones
+
+    def lowered_settings(self, cluster: Cluster) -> dict[str, str]:
+        """Return the settings which state that a smaller cluster is meant to be as it is."""
+        hsm_count = len(cluster.active_hsms)
+        zone_count = len(active_zones(cluster))
+        settings = {}
+        size = self
+        if hsm_count < self.hsms:
+            settings["min_hsms"] = str(hsm_count)
+            size = replace(self, min_hsms=hsm_count)
+        if 0 < zone_count < size.zones:
+            settings["min_azs"] = str(zone_count)
+        return settings
+
+
+def active_zones(cluster: Cluster) -> list[str]:
+    """Return the AZs that have an ACTIVE HSM, sorted."""
+    return sorted({hsm.zone for hsm in cluster.active_hsms})
