@@ -735,6 +735,8 @@ class Connection:
             return prompt
         context_clusters = self.context.clusters or tuple(entry.cluster for entry in self.context.tokens)
         other_clusters = {*self._cluster_names, *context_clusters} - {cluster_id, ""}
+        if "account" in vars(self) and not self.context.clusters:
+            other_clusters |= self.account.names.by_id.keys() - {cluster_id}
         if not other_clusters and not differs_by_cluster(self.context):
             return prompt
         return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id)

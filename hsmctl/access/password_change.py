@@ -12,12 +12,13 @@ from hsmctl.access.actions import AccessAction
 from hsmctl.access.admins import Admins
 from hsmctl.access.user_inputs import RoleInputs
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, PinRefused, UsageError
+from hsmctl.base.fix import Fix
 from hsmctl.base.polling import Wait
-from hsmctl.base.secret import Secret, Source
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
+from hsmctl.base.secret import Secret
+from hsmctl.base.settings.hints import PASSWORD_SOURCE
+from hsmctl.base.text_format import some
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults, StepState
@@ -29,7 +30,7 @@ from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import HsmUser, Role
-from hsmctl.password.history import OldPassword, ReplacedPasswords, source_text
+from hsmctl.password.history import OldPassword, source_text
 from hsmctl.password.io.storage import PasswordStorage
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords, place_uses
 from hsmctl.password.places import PasswordPlaces
@@ -92,18 +93,30 @@ class PasswordChanges(Service):
         return self._plan_given(cluster, access, user, setting_steps, place)
 
     def add_stored_password_check(self, plan: Plan, cluster: Cluster, name: str) -> Plan:
-        """Warn if the plan sets a stored password that may be outdated; one that was refused needs a confirmation.
+        """Require a confirmation if the plan may give a user another password than its applications have.
+
+        That is so if the place is empty, or its password may be another cluster's or was refused. One that may only be
+        outdated gets a warning.
 
         Raises:
             Conflict: hsmctl has replaced it with another one.
             Denied: the place of that other one may not be read.
         """
         passwords = self.use(Passwords)
-        source = self.connection.context_of(cluster).password_source(name)
-        password = self._readable(passwords.place_of(source, name), name, cluster)
-        if password is None:
+        places = self.use(PasswordPlaces)
+        source = places.source(cluster, name)
+        place = passwords.place_of(source, name)
+        if not place or all(_prompts(step) for step in plan.steps if step.effect is Effect.CHANGE):
             return plan
-        stored = self.use(ReplacedPasswords).stored_password(cluster.cluster_id, name, source)
+        stored = places.stored_password(cluster, name, source)
+        password = self._readable(place, name, cluster)
+        if password is None:
+            if not any(step.inputs.get("sink") for step in plan.steps):  # no step generates one
+                return plan
+            risk = f"{passwords.says(place, name)} is empty, so this gives {name} a new password."
+            command = places.own_place_command(cluster, name, stored.moved_to or PASSWORD_SOURCE)
+            fix = Fix(says="name the place that has the current one", command=command)
+            return self._with_confirmation(plan, cluster, name, risk, fix)
         login = Login(name, self._readable(FROM_CONTEXT, name, cluster) or password)  # this one knows its source
         was_refused = self.connection.state.logins.has_refused(self.connection.breaker, cluster.cluster_id, login)
         change = stored.change
@@ -115,20 +128,29 @@ class PasswordChanges(Service):
         except Denied as error:
             what = f"cannot check that the context has the current password of {name}"
             raise Denied(what, str(error), error.hint) from error
-        if newer_password == password and not was_refused:
-            return plan
-        if was_left and newer_password != password and (newer_password is not None or was_refused):
+        may_be_old = was_left and newer_password != password
+        if may_be_old and (newer_password is not None or was_refused):
             raise Conflict(f"the context has an old password of {name}", stored.history, str(stored.fix))
         if was_refused:
-            warning = (
-                f"this sets the stored password of {name}, which the HSMs have refused. {stored.history} Applications"
-                f" that have a newer one could no longer log in. To avoid that, first {stored.fix}"
-            )
-            return replace(plan, warnings=(*plan.warnings, warning), confirmed_by=plan.confirmation)
-        if was_left:
+            risk = f"this sets the stored password of {name}, which the HSMs have refused. {stored.history}"
+            return self._with_confirmation(plan, cluster, name, risk, stored.fix)
+        if newer_password != password and (owners := places.other_owners(cluster, name, source)):
+            risk = f"this sets the password in {passwords.says(place, name)}, which may be that of {some(owners)}."
+            fix = Fix(says="store this cluster's password in a place of its own", command=stored.name_place)
+            return self._with_confirmation(plan, cluster, name, risk, fix)
+        if may_be_old:
             warning = f"this sets the stored password of {name}, which may be an old one. {stored.history}"
             return replace(plan, warnings=(*plan.warnings, warning))
         return plan
+
+    def _with_confirmation(self, plan: Plan, cluster: Cluster, name: str, risk: str, fix: Fix) -> Plan:
+        """The plan with a typed confirmation, and warnings that say who would be refused and how to avoid it."""
+        applications = f"Applications that log in to {cluster.name or cluster.cluster_id} as {name}"
+        warning = f"{risk} {applications} with another password would be refused"
+        if hosts := [client.name for client in self.connection.context_of(cluster).clients]:
+            warning += f" (client hosts: {some(hosts)})"
+        warnings = (*plan.warnings, warning, "to avoid that, first " + str(fix))
+        return replace(plan, warnings=warnings, confirmed_by=plan.confirmation)
 
     def _readable(self, place: str, name: str, cluster: Cluster | str) -> Secret | None:
         """None if the place holds no password. A store that does not answer now may answer when it is set."""
@@ -182,7 +204,7 @@ class PasswordChanges(Service):
     ) -> PasswordPlan:
         """Replace the password in a place, which keeps the old one until the HSMs have the new one."""
         rotation = self.use(PasswordRotation)
-        sharing = self.use(PasswordPlaces)
+        places = self.use(PasswordPlaces)
         storage = self.use(Passwords).storage(place, user.name)
         pending = storage.pending()
         suffix = rotation.copy_suffix(storage)
@@ -190,7 +212,7 @@ class PasswordChanges(Service):
         setting_inputs = inputs.stored()
         steps = []
         warnings = list(storage.replacement_warnings())
-        if has_password(storage) or sharing.needs_copy(cluster, user.name, user.role, place):
+        if has_password(storage) or places.needs_copy(cluster, user.name, user.role, place):
             kept_suffix = allowed_suffix(storage, suffix)
             kept_in = storage.copy(kept_suffix).says
             says = f"copy the old password to {kept_in}, for backups and other clusters"
@@ -220,10 +242,10 @@ class PasswordChanges(Service):
             )
         elif rotation.has_stale(storage):
             warnings.append(f"{pending.says} holds a password from before this change, which is not used")
-        key = password_key(self.connection.context_of(cluster).user, user.name)
-        name_place = own_section(self.context, cluster, self.account.described).command({key: PASSWORD_SOURCE})
-        fix = "add --sink WHERE with an empty place, then name that place: " + name_place
-        sole_use = replace(sharing.sole_use(cluster, user.name, place), fix=fix)
+        fix = "add --sink WHERE with an empty place, then name that place: " + places.own_place_command(
+            cluster, user.name
+        )
+        sole_use = replace(places.sole_use(cluster, user.name, place), fix=fix)
         return PasswordPlan(steps=tuple(steps), preconditions=(sole_use, *preconditions), warnings=tuple(warnings))
 
     def _plan_given(
@@ -233,9 +255,12 @@ class PasswordChanges(Service):
         passwords = self.use(Passwords)
         role = RoleInputs.of(setting_steps[0].inputs).role
         warnings = []
-        usual_place = passwords.place_of(self._usual_source(cluster, user.name), user.name)
+        usual_place = passwords.place_of(self.use(PasswordPlaces).source(cluster, user.name), user.name)
         if usual_place not in ("", place):
-            warnings.append(f"the context still reads the old password from {passwords.says(usual_place, user.name)}")
+            warning = f"the context still reads the old password from {passwords.says(usual_place, user.name)}"
+            if place:
+                warning += "; afterwards, run: " + self.use(PasswordPlaces).own_place_command(cluster, user.name, place)
+            warnings.append(warning)
             old_password = self._old_password(cluster, user.name).stored()
             setting_steps = tuple(replace(step, inputs={**step.inputs, **old_password}) for step in setting_steps)
         if not place and (_is_own_password(access, user.name) or (user.healthy and not user.mfa)):
@@ -256,16 +281,8 @@ class PasswordChanges(Service):
         check = access.step(AccessAction.CHECK_PASSWORD, says, Effect.WAIT, inputs)
         return PasswordPlan(steps=(check, *setting_steps), warnings=tuple(warnings))
 
-    def _usual_source(self, cluster: Cluster | str, name: str) -> Source | None:
-        """Where the context reads a user's password, for changes or for keys."""
-        context = self.connection.context_of(cluster)
-        source = context.password_source(name)
-        if source is None and context.user.lower() == name:
-            return context.password
-        return source
-
     def _old_password(self, cluster: Cluster, name: str, kept_in: str = "") -> OldPassword:
-        old_source = source_text(self._usual_source(cluster, name))
+        old_source = source_text(self.use(PasswordPlaces).source(cluster, name))
         return OldPassword(cluster_id=cluster.cluster_id, name=name, old_source=old_source, kept_in=kept_in)
 
     def _may_be_current(self, cluster: Cluster, name: str, place: str) -> bool:
@@ -277,7 +294,7 @@ class PasswordChanges(Service):
 
     def _is_contexts(self, cluster: Cluster | str, name: str, password: Secret) -> bool:
         """Whether the context stores this password for a user."""
-        if not is_stored(self._usual_source(cluster, name)):
+        if not is_stored(self.use(PasswordPlaces).source(cluster, name)):
             return False
         try:
             return self._readable(FROM_CONTEXT, name, cluster) == password
@@ -462,6 +479,11 @@ def _unfinished_rotation(name: str, storage: PasswordStorage) -> Precondition:
         why=f"an unfinished change has set the one in {pending.says}",
         fix=f"copy that password to {storage.says}; if you have stored a newer one since, remove {pending.says}",
     )
+
+
+def _prompts(step: Step) -> bool:
+    """Whether a step sets a password that is typed, whatever the context stores."""
+    return step.action in (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA) and not step.inputs.get("sink")
 
 
 def _is_own_password(access: AdminAccess, name: str) -> bool:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import section_if_needed
-from hsmctl.base.settings.hints import config_unset, password_key
+from hsmctl.base.settings.hints import config_unset
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
+from hsmctl.password.places import PasswordPlaces
 
 
 class UserSettings(Service):
@@ -24,8 +25,9 @@ class UserSettings(Service):
             return self._settings(cluster, f"{name} as a crypto user", {"crypto_users": name}, add=True)
         if place == self.use(Passwords).place_of(source, name):
             return None
-        key = password_key(self.connection.context_of(cluster).user, name)
-        return self._settings(cluster, f"the place of {name}'s password", {key: place})
+        section = section_if_needed(self.context, cluster, self.account)
+        values = self.use(PasswordPlaces).settings(cluster, section, name, place)
+        return NewSettings(about=f"the place of {name}'s password", values=values, section=section)
 
     def after_deletion(self, cluster: Cluster, name: str) -> NewSettings | None:
         """`crypto_users` without the user, because a check is incomplete if it names one that the cluster lacks."""

@@ -23,7 +23,6 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CLIENT, PASSWORD_SOURCE, set_token
-from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import counted, lasting, some
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.key_stores import AwsKeyStores
@@ -37,6 +36,7 @@ from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import ADMIN_NAME, FULL, INCONSISTENT, UNKNOWN, Role
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery, SelectBy
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
@@ -263,7 +263,7 @@ class Assumptions:
         if not listing.listed_by:
             for error in listing.errors.values():
                 raise error
-            fix = stored_login_hint(has_user=bool(self._connection.context_of(self._cluster).user))
+            fix = self._connection.use(PasswordPlaces).missing_login_hint(self._cluster.cluster_id)
             untested = _not_tested("the context has no crypto user with a stored password", fix)
             return replace(untested, detail=f"the cluster has {some(listing.scope.unlisted_users) or 'none'}")
         keys = listing.keys
@@ -335,7 +335,7 @@ class Assumptions:
         if not is_stored(connection.login_entry(replica).password):
             fix = "say where it is stored: " + set_token(replica.name, password=PASSWORD_SOURCE)
             if replica.is_implied:
-                fix = stored_login_hint(has_user=True)
+                fix = connection.use(PasswordPlaces).missing_login_hint(replica.cluster_id)
             return _not_tested("the crypto user's password is not stored", fix)
         if self._login_failed:
             return _not_tested("the login failed; see cli-keys")

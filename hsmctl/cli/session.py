@@ -402,12 +402,18 @@ class Session:
         if prompt.kind is PromptKind.PASSPHRASE and self.passphrase_option:
             return f"{self.passphrase_option} FILE"
         if prompt.kind is PromptKind.PASSWORD and (key := self._password_keys().get(prompt.owner)):
-            return "say where it is stored: " + config_set({key: PASSWORD_SOURCE})
+            return "say where it is stored: " + self._place_command(prompt, key)
         if prompt.kind is PromptKind.PASSPHRASE or not prompt.owner.replace("_", "").isalnum():
             return AT_TERMINAL
-        return f"{AT_TERMINAL}, or say where it is stored: " + config_set(
-            {f"passwords.{prompt.owner}": PASSWORD_SOURCE}
-        )
+        return f"{AT_TERMINAL}, or say where it is stored: " + self._place_command(prompt, f"passwords.{prompt.owner}")
+
+    def _place_command(self, prompt: Prompt, key: str) -> Command:
+        """The command that sets this key of the context, or that of one cluster where there are several."""
+        if not prompt.cluster or key.startswith("tokens."):
+            return config_set({key: PASSWORD_SOURCE})
+        from hsmctl.password.places import PasswordPlaces
+
+        return self.connection.use(PasswordPlaces).missing_place_command(prompt.cluster, prompt.owner)
 
     def _password_keys(self) -> dict[str, str]:
         """The setting for the password of each user that the context and its tokens log in as."""

@@ -17,8 +17,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, SET_PRICE, config_set
-from hsmctl.base.settings.repairs import stored_login_hint
+from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, SET_PRICE
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.new_settings import NewSettings
@@ -455,7 +454,8 @@ class ClusterUp(Service):
         context = self.connection.context_of(cluster)
         if not context.user or context.password is None:
             why = f"context {context.name} has no crypto user with a password"
-            raise UsageError("no crypto user", why, stored_login_hint(has_user=bool(context.user)))
+            fix = self.use(PasswordPlaces).missing_login_hint(cluster.cluster_id or cluster.name)
+            raise UsageError("no crypto user", why, fix)
         crypto_user = check_name(context.user)
         second_admin = check_name(request.second_admin)
         planned_user = partial(PlannedUser, host=host, cluster=cluster.cluster_id or request.name)
@@ -474,7 +474,8 @@ class ClusterUp(Service):
             lab_file = Source(SourceKind.FILE, (str(self.connection.settings.lab_home / "secrets" / FIRST_ADMIN),))
             sink = passwords.place_of(lab_file, FIRST_ADMIN)
         if not sink and needs_activation(cluster):
-            fix = "--sink secretsmanager:hsm/admin, or " + config_set({f"passwords.{FIRST_ADMIN}": PASSWORD_SOURCE})
+            name_place = self.use(PasswordPlaces).missing_place_command(cluster.cluster_id or cluster.name, FIRST_ADMIN)
+            fix = "--sink secretsmanager:hsm/admin, or " + name_place
             raise UsageError("nowhere to save the admin's password", "hsmctl saves the password before it sets it", fix)
         return sink
 

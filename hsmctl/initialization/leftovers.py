@@ -25,6 +25,7 @@ from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.initialization.rules.host_use import last_owners, other_clusters, other_use
 from hsmctl.initialization.rules.up_steps import planned_cluster
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
+from hsmctl.password.places import sources_by_user
 
 _HOST_SECONDS = 20.0
 _GONE_BACKUPS = (BackupState.DELETED, BackupState.PENDING_DELETION)
@@ -104,9 +105,7 @@ class Leftovers(Service):
     def _places(self, cluster: Cluster) -> dict[str, str]:
         """The users by the places of their passwords: those in the context, and those that operations have used."""
         context = self.connection.context_of(cluster)
-        sources = dict(context.passwords)
-        if context.user and context.password:
-            sources[context.user] = context.password
+        sources = sources_by_user(context.user, context)
         users_by_place = {self.use(Passwords).place_of(source, user): user for user, source in sources.items()}
         for operation in self.connection.operations.all():
             if operation.target != cluster.cluster_id:

@@ -15,6 +15,7 @@ from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.uses import is_lasting
 from hsmctl.connection import Service
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
+from hsmctl.password.places import sources_by_user
 
 
 class NewClusterSettings(Service):
@@ -54,10 +55,10 @@ class NewClusterSettings(Service):
             values["user"] = user
         if own.crypto_users is None and wanted.crypto_users != present.crypto_users:
             values["crypto_users"] = ",".join(wanted.crypto_users)
-        present_sources = _sources(present.user, present.password, present.passwords)
-        own_sources = _sources(user, own.password, own.passwords)
-        shared_sources = _sources(self.context.user, self.context.password, self.context.passwords)
-        for name, source in _sources(wanted.user, wanted.password, wanted.passwords).items():
+        present_sources = sources_by_user(present.user, present)
+        own_sources = sources_by_user(user, own)
+        shared_sources = sources_by_user(self.context.user, self.context)
+        for name, source in sources_by_user(wanted.user, wanted).items():
             if name in own_sources or source == present_sources.get(name):
                 continue
             has_own_place = name in present_sources and name in shared_sources and is_template(shared_sources[name])
@@ -84,10 +85,3 @@ class NewClusterSettings(Service):
         passwords = self.use(Passwords)
         place = passwords.place_of(source, user)
         return place in ("", FROM_CONTEXT) or passwords.storage(place, user).read() is not None
-
-
-def _sources(user: str, password: Source | None, passwords: Mapping[str, Source]) -> dict[str, Source]:
-    """The source of each password, by user."""
-    if user and password:
-        return {**passwords, user.lower(): password}
-    return dict(passwords)

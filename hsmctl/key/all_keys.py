@@ -15,7 +15,6 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings.hints import ADD_CLIENT
-from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
@@ -26,6 +25,7 @@ from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reported_identity, reports_of
 from hsmctl.key.rules.token_scope import token_scope
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_count import KeyCount
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
@@ -71,7 +71,9 @@ class AllKeyListings(Service):
         """Read the password of the token's own user, before the time limit starts."""
         if not may_prompt and not is_stored(self.connection.login_entry(replica).password):
             why = "the crypto user's password is not stored"
-            raise Conflict(f"keys of {replica.cluster_id}", why, stored_login_hint(has_user=True))
+            raise Conflict(
+                f"keys of {replica.cluster_id}", why, self.use(PasswordPlaces).missing_login_hint(replica.cluster_id)
+            )
         self.connection.login(replica)
 
     def _with_other_users(self, listing: Listing, deadline: float, *, may_prompt: bool) -> AllKeys:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.connection import Service
-from hsmctl.password.history import ReplacedPasswords
+from hsmctl.password.history import ReplacedPasswords, real_place, source_text
 
 
 class LabPasswords(Service):
@@ -20,7 +20,7 @@ class LabPasswords(Service):
         if any((login.cluster_or_token, login.user.lower()) == (cluster_id, user) for login in refusals):
             return None
         source = Source(SourceKind.FILE, (str(path),))
-        stored = self.use(ReplacedPasswords).stored_password(cluster_id, user, source)
-        if stored.change and stored.change.place != stored.place:
+        change = self.use(ReplacedPasswords).last_change(cluster_id, user)
+        if change and change.place != real_place(source_text(source)):
             return None
         return source

@@ -5,17 +5,16 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Backup
-from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import ADMIN_NAME
-from hsmctl.password.rules.stored_password import LastChange, StoredPassword
+from hsmctl.password.rules.stored_password import LastChange
 
 _SETTING_ACTIONS = ("create-user", "change-password", "remove-mfa")
 """The steps that set a password, as the journal names them."""
@@ -56,31 +55,8 @@ class ReplacedPasswords(Service):
                     f"there since, use the first copy after that time, named {REPLACED_SUFFIX.lstrip('.')}TIME"
                 )
 
-    def stored_password(self, cluster_id: str, user: str, source: Source | None) -> StoredPassword:
-        """A source of the context with the last change of its password.
-
-        Raises:
-            HsmctlError: the journal or the cluster cannot be read.
-        """
-        stored = StoredPassword(user=user, place=_place(source_text(source)))
-        change = self._last_change(cluster_id, user)
-        if change is None:
-            return stored
-        setting, like = self._setting(cluster_id, user, source)
-        return replace(stored, change=change, setting=setting, like=like)
-
-    def _setting(self, cluster_id: str, user: str, source: Source | None) -> tuple[str, str]:
-        """The dotted key that replaces this source for one cluster, and the section that a new one must copy."""
-        context = self.connection.context_of(cluster_id)
-        for token in context.tokens:
-            if not context.user and (token.cluster, token.user.lower(), token.password) == (cluster_id, user, source):
-                return f"tokens.{token.name}.password", ""
-        section = own_section(self.context, self.account.cluster(cluster_id), self.account.described)
-        if user == context.user.lower() and source == context.password:
-            return f"cluster.{section.name}.password", section.like
-        return f"cluster.{section.name}.passwords.{user}", section.like
-
-    def _last_change(self, cluster_id: str, user: str) -> LastChange | None:
+    def last_change(self, cluster_id: str, user: str) -> LastChange | None:
+        """The last time that hsmctl set this user's password; None if the journal has no such step."""
         for operation in reversed(self.connection.operations.all()):
             for record in operation.steps:
                 inputs = record.step.inputs
@@ -92,8 +68,8 @@ class ReplacedPasswords(Service):
                 is_open = operation.state is OperationState.OPEN and (is_pending or record in operation.left)
                 return LastChange(
                     at=operation.updated_at or operation.plan.made_at,
-                    place=_place(inputs.get("sink", "")),
-                    left_in="" if is_rotation else _place(inputs.get("old_source", "")),
+                    place=real_place(inputs.get("sink", "")),
+                    left_in="" if is_rotation else real_place(inputs.get("old_source", "")),
                     open_operation=operation.operation_id if is_open else "",
                     is_pending=is_pending,
                 )
@@ -124,7 +100,7 @@ def source_text(source: Source | None) -> str:
     return f"{source.kind}:{'/'.join(source.where)}"
 
 
-def _place(text: str) -> str:
+def real_place(text: str) -> str:
     """One spelling for each store; empty if the text names none."""
     kind, _, where = text.partition(":")
     if kind == SourceKind.FILE:

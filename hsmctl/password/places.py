@@ -1,23 +1,34 @@
-"""Which other clusters may need a stored password."""
+"""Where each cluster's passwords are, who else reads those places, and the setting that gives a cluster its own.
+
+Every step that replaces a password, and every hint that names a place for one, is decided here.
+"""
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
+from itertools import combinations
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import own_section
+from hsmctl.base.cluster_names import ClusterNames
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
-from hsmctl.base.settings.clusters import for_cluster
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
+from hsmctl.base.settings.clusters import ID_PREFIX, every_variant, for_cluster
+from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, USER, ClusterSection, config_set, password_key, set_token
 from hsmctl.base.settings.loader import config_path, read
+from hsmctl.base.settings.typed import typed_source
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
-from hsmctl.host.rules.user import Role
+from hsmctl.host.rules.user import KMS_USER, Role
+from hsmctl.password.history import ReplacedPasswords, real_place, source_text
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
+from hsmctl.password.rules.stored_password import StoredPassword
 
 _WITHOUT_USERS = (
     ClusterState.CREATE_IN_PROGRESS,
@@ -28,20 +39,121 @@ _WITHOUT_USERS = (
 _DELETED = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SharedPlace:
+    """One place that serves a user of two clusters which are not copies of each other."""
+
+    user: str
+    clusters: tuple[str, str]
+    fix: Command
+    """Gives the newer cluster a place of its own."""
+
+
 class PasswordPlaces(Service):
-    """Finds the clusters whose password is, or may be, in the same place."""
+    """Knows the place of each password, and the other clusters that rely on it."""
+
+    def source(self, cluster: Cluster | str, user: str) -> Source | None:
+        """Where the context reads a user's password, for changes or else for keys."""
+        context = self.connection.context_of(cluster)
+        return context.password_source(user) or sources_by_user(context.user, context).get(user)
+
+    def stored_password(self, cluster: Cluster, user: str, source: Source | None) -> StoredPassword:
+        """A source of the context with its other readers and the last change of its password. No host is asked.
+
+        Raises:
+            HsmctlError: the journal or the clusters cannot be read.
+        """
+        readers = [_title(other) for other in self.readers(cluster, user, source)]
+        return StoredPassword(
+            user=user,
+            place=real_place(source_text(source)),
+            name_place=self.own_place_command(cluster, user),
+            shared_with=(*readers, *self._contexts_elsewhere(user, source)),
+            is_restored=bool(cluster.source_backup_id),
+            change=self.use(ReplacedPasswords).last_change(cluster.cluster_id, user),
+        )
+
+    def readers(self, cluster: Cluster, user: str, source: Source | None) -> list[Cluster]:
+        """The other clusters of the region whose settings name the same store or command for this user."""
+        return self._readers_of(cluster, user, _identity(source))
+
+    def other_owners(self, cluster: Cluster, user: str, source: Source | None) -> list[str]:
+        """The clusters whose password the source may hold: its readers that have the user, or those it was set on."""
+        readers = self.readers(cluster, user, source)
+        owners = [_title(other) for other in readers if self._may_have_user(other, user)]
+        owners += self._contexts_elsewhere(user, source)
+        set_on = self._clusters_set_from(self.use(Passwords).place_of(source, user))
+        if owners or cluster.cluster_id in set_on:
+            return owners
+        return sorted(set_on)
+
+    def shared_by_unrelated(self, clusters: Sequence[Cluster]) -> list[SharedPlace]:
+        """The places that serve two of these clusters, although nothing says that they have the same password."""
+        shared: dict[tuple[str, str], SharedPlace] = {}
+        oldest_first = sorted(clusters, key=lambda cluster: str(cluster.created))
+        for older, newer in combinations(oldest_first, 2):
+            if _are_copies(older, newer):
+                continue
+            older_context = self.connection.context_of(older)
+            newer_context = self.connection.context_of(newer)
+            for user in sorted(_users(newer_context) - {KMS_USER}):
+                common = _places(older_context, user, older.cluster_id) & _places(newer_context, user, newer.cluster_id)
+                if not common or (newer.cluster_id, user) in shared:
+                    continue
+                if self._may_have_user(older, user) and self._may_have_user(newer, user):
+                    titles = (_title(older), _title(newer))
+                    fix = self.own_place_command(newer, user)
+                    shared[newer.cluster_id, user] = SharedPlace(user=user, clusters=titles, fix=fix)
+        return list(shared.values())
+
+    def own_place_command(self, cluster: Cluster, user: str, place: str = PASSWORD_SOURCE) -> Command:
+        """The command that names a place for this cluster alone, also if it is the only one so far."""
+        context = self.connection.context_of(cluster)
+        if not context.user and user not in context.passwords:
+            for token in context.tokens:
+                if (token.cluster, token.user.lower()) == (cluster.cluster_id, user):
+                    return set_token(token.name, password=place)
+        section = own_section(self.context, cluster, self.account.described)
+        return section.command(self.settings(cluster, section, user, place))
+
+    def missing_place_command(self, cluster_id: str, *users: str) -> Command:
+        """The command that says where passwords are which a cluster lacks, without effect on other clusters.
+
+        A cluster that has yet to be created is given by its name.
+        """
+        section = self._section(cluster_id)
+        values: dict[str, str] = {}
+        for user in users:
+            values |= self.settings(cluster_id, section, user, PASSWORD_SOURCE)
+        return section.command(values) if section else config_set(values)
+
+    def missing_login_hint(self, cluster_id: str) -> str:
+        """What to do if a cluster has no crypto user whose password can be read without a prompt."""
+        if user := self.connection.context_of(cluster_id).user:
+            return "say where the crypto user's password is stored: " + self.missing_place_command(cluster_id, user)
+        values = {"user": USER, "password": PASSWORD_SOURCE}
+        section = self._section(cluster_id)
+        return "add a crypto user to the context: " + (section.command(values) if section else config_set(values))
+
+    def settings(self, cluster: Cluster | str, section: ClusterSection | None, user: str, place: str) -> dict[str, str]:
+        """The values for a section, or for the context, after which both checks and changes read this place."""
+        table: Context | ClusterEntry = self.context
+        if section:
+            table = self.context.cluster.get(section.like or section.name, ClusterEntry())
+        values = {password_key(self.connection.context_of(cluster).user, user): place}
+        if user.lower() in table.passwords:
+            values[f"passwords.{user}"] = place
+        return values
 
     def sole_use(self, cluster: Cluster, user: str, place: str) -> Precondition:
         """The precondition for replacing a password: no other cluster is logged in to with it."""
         where = self.use(Passwords).says(place, user)
-        readers = [other for other in self._readers(cluster, user, place) if self._may_have_user(other, user)]
+        readers = [other for other in self._readers_of(cluster, user, place) if self._may_have_user(other, user)]
         why = ""
         fix = ""
         if readers:
             why = some([reader.cluster_id for reader in readers])
-            key = password_key(self.connection.context_of(readers[0]).user, user)
-            section = own_section(self.context, readers[0], self.account.described)
-            fix = "copy the password to a place of its own, and name that: " + section.command({key: PASSWORD_SOURCE})
+            fix = "copy the password to a place of its own, and name that: " + self.own_place_command(readers[0], user)
         return Precondition(
             what=f"no other cluster reads the password of {user} from {where}",
             problem=f"another cluster reads the password of {user} from {where}",
@@ -61,12 +173,11 @@ class PasswordPlaces(Service):
         passwords = self.use(Passwords)
         place = passwords.place(user, sink, cluster)
         own_context = self.connection.context_of(cluster)
-        if _real(place) in map(_real, self._places(own_context, user)):
+        if real_place(place) in _places(own_context, user):
             return
         for context in (own_context, *map(self.connection.context_of, self._other_clusters(cluster))):
-            names = {*context.passwords, context.user, *(token.user for token in context.tokens)}
-            for other in sorted({name.lower() for name in names} - {user}):
-                if _real(place) in map(_real, self._places(context, other)):
+            for other in sorted(_users(context) - {user}):
+                if real_place(place) in _places(context, other):
                     why = f"the context reads the password of {other or 'a token'} from there"
                     raise Conflict(
                         f"{passwords.says(place, user)} cannot hold the password of {user}",
@@ -81,33 +192,61 @@ class PasswordPlaces(Service):
         """
         if role is Role.ADMIN or cluster.source_backup_id or self._other_clusters(cluster):
             return True
-        return any(place in self._places(context, user) for context in self._other_contexts())
+        return any(real_place(place) in _places(context, user) for context in self._other_contexts())
 
     def reuse_warnings(self, cluster: Cluster, user: str, place: str) -> Iterator[str]:
         """A warning if the password in a place, which a user of this cluster is to get, is another cluster's."""
         if not place or not self.use(Passwords).has(place, user, cluster):
             return
-        owners = {reader.cluster_id for reader in self._readers(cluster, user, place)}
-        for operation in self.use(Passwords).operations_that_set(place):
-            owners.add(operation.found.get("cluster_id", ""))
-        owners -= {cluster.cluster_id, ""}
+        owners = {reader.cluster_id for reader in self._readers_of(cluster, user, place)}
+        owners |= self._clusters_set_from(place) - {cluster.cluster_id}
         if owners:
             yield (
                 f"{user} gets the same password as on {some(sorted(owners))}, from "
                 f"{self.use(Passwords).says(place, user)}; to give each cluster its own, put {{cluster}} in that name"
             )
 
-    def _readers(self, cluster: Cluster, user: str, place: str) -> list[Cluster]:
+    def _section(self, cluster_id: str) -> ClusterSection | None:
+        """Where a hint puts a cluster's setting; None for the only cluster. Only a section by name costs a request."""
+        if not cluster_id:
+            return None
+        if not self.context.cluster:
+            names = self.account.names
+            other_ids = set(self.context.clusters or names.by_id) - {cluster_id}
+            is_only = not other_ids and (self.context.clusters or names.is_complete)
+            return None if is_only else ClusterSection(cluster_id)
+        if cluster_id in self.context.cluster or not cluster_id.startswith(ID_PREFIX):
+            return ClusterSection(cluster_id)
+        return own_section(self.context, self.account.anywhere(cluster_id), self.account.described)
+
+    def _clusters_set_from(self, place: str) -> set[str]:
+        """The ids of the clusters that got the password in a store, according to the journal."""
+        if place in ("", FROM_CONTEXT):
+            return set()
+        operations = self.use(Passwords).operations_that_set(place)
+        return {operation.found.get("cluster_id", "") for operation in operations} - {""}
+
+    def _contexts_elsewhere(self, user: str, source: Source | None) -> list[str]:
+        """The contexts of other regions or accounts that name the same source, whose clusters cannot be listed here."""
+        if source is None or (source.in_aws and not source.aws_name.startswith("arn:")):
+            return []
+        titles = []
+        for context in self._other_contexts():
+            locations = ((context.region, self.context.region), (context.account_id, self.context.account_id))
+            is_elsewhere = any(theirs and ours and theirs != ours for theirs, ours in locations)
+            if is_elsewhere and any(_identity(source) in _places(variant, user) for variant in every_variant(context)):
+                titles.append(f"the context {context.name}")
+        return titles
+
+    def _readers_of(self, cluster: Cluster, user: str, place: str) -> list[Cluster]:
         """The other clusters for which this context, or one that lists them, reads the user's password there."""
-        readers: list[Cluster] = []
-        if place == FROM_CONTEXT:  # a command can answer differently for each cluster
-            return readers
+        readers = []
         for other in self._other_clusters(cluster):
             contexts = [context for context in self._other_contexts() if other.cluster_id in context.clusters]
             if not self.context.clusters or other.cluster_id in self.context.clusters:
                 contexts.append(self.context)
             settings = (for_cluster(context, other.cluster_id, other.name) for context in contexts)
-            if any(place in self._places(context, user, other.cluster_id) for context in settings):
+            if any(real_place(place) in _places(context, user, other.cluster_id) for context in settings):
                 readers.append(other)
         return readers
 
@@ -121,15 +260,6 @@ class PasswordPlaces(Service):
             return []
         return [context for name, context in read(config_path()).items() if name != self.context.name]
 
-    def _places(self, context: Context, user: str, cluster_id: str = "") -> set[str]:
-        """Where a context reads the password of a user; of its tokens only those of the cluster, if one is given."""
-        sources = [context.passwords.get(user)]
-        if context.user.lower() == user:
-            sources.append(context.password)
-        tokens = (token for token in context.tokens if cluster_id in ("", token.cluster))
-        sources += [token.password for token in tokens if token.user.lower() == user]
-        return {self.use(Passwords).place_of(source, user) for source in sources}
-
     def _may_have_user(self, cluster: Cluster, user: str) -> bool:
         """Whether a cluster has the user, or cannot be asked."""
         with suppress(HsmctlError), self.connection.console.open(cluster.cluster_id) as console:
@@ -137,11 +267,46 @@ class PasswordPlaces(Service):
         return True
 
 
-def _real(place: str) -> str:
-    """The place, with the links of a file resolved."""
-    if place.startswith("file:"):
-        return "file:" + os.path.realpath(place.removeprefix("file:"))
-    return place
+def sources_by_user(user: str, table: Context | ClusterEntry) -> dict[str, Source]:
+    """The source of each password in a context or a section whose crypto user is `user`."""
+    if user and table.password:
+        return {**table.passwords, user.lower(): table.password}
+    return dict(table.passwords)
+
+
+def _users(context: Context) -> set[str]:
+    """The users whose passwords a context may name; one is empty for a token without users."""
+    names = (*context.passwords, context.user, *(token.user for token in context.tokens))
+    return {name.lower() for name in names}
+
+
+def _places(context: Context, user: str, cluster_id: str = "") -> set[str]:
+    """Where a context reads the password of a user; of its tokens only those of the cluster, if one is given."""
+    sources = [context.passwords.get(user)]
+    if context.user.lower() == user:
+        sources.append(context.password)
+    tokens = (token for token in context.tokens if cluster_id in ("", token.cluster))
+    sources += [token.password for token in tokens if token.user.lower() == user]
+    return {_identity(source) for source in sources} - {""}
+
+
+def _identity(source: Source | None) -> str:
+    """A text that is equal for sources of the same value; empty for one that is given anew in each run.
+
+    It is not to be shown, because the arguments of a command may be secret.
+    """
+    if source is None or source.kind in (SourceKind.PROMPT, SourceKind.FD):
+        return ""
+    return real_place(typed_source(source))
+
+
+def _title(cluster: Cluster) -> str:
+    return ClusterNames({cluster.cluster_id: cluster.name}).full(cluster.cluster_id)
+
+
+def _are_copies(first: Cluster, second: Cluster) -> bool:
+    """Whether both descend from one cluster, whose certificate every backup keeps."""
+    return bool(first.certificates.cluster) and first.certificates.cluster == second.certificates.cluster
 
 
 def _has_users(cluster: Cluster) -> bool:

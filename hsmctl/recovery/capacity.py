@@ -12,11 +12,11 @@ from hsmctl.aws.metrics import Sample
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Ok, Outcome
-from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.creation_checks import DOCUMENTED_CLUSTERS, DOCUMENTED_HSMS, Quota
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.rules.capacity import LEAST_DAYS, Days, LimitUse, by_day, measured
 from hsmctl.recovery.rules.finding import MORE_QUOTA, OK, UNKNOWN, WARN
@@ -106,7 +106,7 @@ class Capacities(Service):
         if count is None:
             for error in listing.errors.values():
                 raise error
-            fix = stored_login_hint(has_user=bool(self.connection.context_of(cluster).user))
+            fix = self.use(PasswordPlaces).missing_login_hint(cluster.cluster_id)
             return replace(base, note="only a crypto user can count them", fix=fix)
         note = ""
         if listing.listed_by:

@@ -17,7 +17,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait, until
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, SET_PRICE, config_set
+from hsmctl.base.settings.hints import SET_PRICE
 from hsmctl.base.text_format import counted, instant, lasting
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.interlock import SafetyCheck
@@ -37,6 +37,7 @@ from hsmctl.cluster.rules.creation_checks import HSM_TYPE, RETENTION_DAYS, Clust
 from hsmctl.cluster.rules.past_drills import RECORD
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service, is_stored
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.recovery.drill_client import DrillReader
 from hsmctl.recovery.drill_removal import DrillRemoval
 from hsmctl.recovery.io.account import AwsRecoveryAccount
@@ -174,7 +175,7 @@ class Drills(Service):
         has_stored_password = is_stored(self.connection.checking_source(cluster_id, user))
         if not has_stored_password and user not in self.connection.named_crypto_users(cluster_id):
             why = f"it lists the keys of {user}, whose password the context does not have"
-            fix = "say where it is stored: " + config_set({f"passwords.{user}": PASSWORD_SOURCE})
+            fix = "say where it is stored: " + self.use(PasswordPlaces).missing_place_command(cluster_id, user)
             raise Conflict(str(manifest), why, fix)
         if asks:
             self.connection.user_login(cluster_id, user)

@@ -74,9 +74,10 @@ class _Attempt:
     @property
     def fix(self) -> str:
         reset = Command("login reset", *filter(None, [self.user]), cluster=None)
+        store = "unless another cluster reads that source, store the current password there"
         if self.version:
-            return "store the current password there as a new version, or allow a retry with " + reset
-        return "store the current password there, then run " + reset
+            return f"{store} as a new version, or allow a retry with " + reset
+        return f"{store}, then run " + reset
 
     def body(self, result: _Result) -> bytes:
         """The random id keeps two runners from both taking an announcement for their own."""

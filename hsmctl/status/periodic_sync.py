@@ -8,8 +8,9 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.fanout import within
-from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.connection import Connection, Service, is_stored
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
 from hsmctl.status.rules.key_check import needs_key_check
 from hsmctl.sync.checks import SyncChecks
@@ -74,7 +75,8 @@ class PeriodicSyncChecks(Service):
             raise UsageError("it has no client host", hint=ADD_CLIENT)
         named_users = self.connection.named_crypto_users(cluster.cluster_id)
         if not named_users:
-            raise UsageError("it has no crypto user with a password", hint=ADD_CRYPTO_USER)
+            hint = self.connection.use(PasswordPlaces).missing_login_hint(cluster.cluster_id)
+            raise UsageError("it has no crypto user with a password", hint=hint)
         stored_users = self._stored_users(cluster)
         if not stored_users:
             raise UsageError(f"the password of {named_users[0]} is not stored", "an exporter cannot ask for it")

@@ -26,7 +26,7 @@ from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.serving import NotServed, SkippedHost
 from hsmctl.host.rules.user import Role
-from hsmctl.password.history import ReplacedPasswords
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
@@ -423,7 +423,9 @@ class EvidenceChecks(Service):
         source = self.connection.checking_source(evidence.cluster_id, user)
         stored = StoredPassword(user=user.lower())
         with suppress(HsmctlError):  # it only completes the advice
-            stored = self.use(ReplacedPasswords).stored_password(evidence.cluster_id, user.lower(), source)
+            stored = self.use(PasswordPlaces).stored_password(
+                self.account.anywhere(evidence.cluster_id), user.lower(), source
+            )
         return replace(
             _failed(evidence, EvidenceLevel.LOGIN, error),
             failed_logins={**evidence.failed_logins, user.lower(): error},

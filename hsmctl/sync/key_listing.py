@@ -14,15 +14,14 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, late, within
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set, password_key
 from hsmctl.cluster.rules.count_gaps import latest, recent
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
@@ -206,10 +205,7 @@ class KeyListings(Service):
             return UnlistedUser(user=name, reason=UnlistedReason.KMS, why="KMS manages its password")
         if is_stored(self.connection.checking_source(cluster_id, name)) or (is_named and may_prompt):
             return None
-        setting = password_key(self.connection.context_of(cluster_id).user, name)
-        command = config_set({setting: PASSWORD_SOURCE})
-        if self.context.cluster:  # another cluster's user of this name must not get the password
-            command = Command("config setup", cluster=None)
+        command = self.use(PasswordPlaces).missing_place_command(cluster_id, name)
         fix = f"say where the password of {name} is stored: " + command
         return UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why="its password is not stored", fix=fix)
 

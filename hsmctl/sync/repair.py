@@ -17,7 +17,6 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
-from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
@@ -28,6 +27,7 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role, check_name
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.holds import ClusterHolds
 from hsmctl.sync.rules.evidence.cluster_evidence import REPAIRABLE, EvidenceLevel, NextStep
@@ -269,7 +269,8 @@ class KeyRepair(Service):
             return self.connection.user_login(inputs.cluster_id, inputs.crypto_user)
         login = self.connection.checking_login(inputs.cluster_id)
         if login is None:
-            raise Denied("cannot log in to the cluster", "the context has no crypto user", ADD_CRYPTO_USER)
+            hint = self.use(PasswordPlaces).missing_login_hint(inputs.cluster_id)
+            raise Denied("cannot log in to the cluster", "the context has no crypto user", hint)
         return login
 
     def _plan(self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step, owner: str | None) -> Plan:

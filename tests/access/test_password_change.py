@@ -687,7 +687,7 @@ def test_a_repair_does_not_bring_back_the_old_password(tmp_path: Path, verb: str
         del vault.hsms.users[world.HSMS[1]]["crypto_user"]
     else:
         lock(vault, "crypto_user")
-    assert ".passwords.crypto_user " in vault.run(f"user {verb} crypto_user", 5).err
+    assert f"cluster.{world.CLUSTER}.password {vault.sink('new')}" in vault.run(f"user {verb} crypto_user", 5).err
     (tmp_path / "crypto_user").write_text(new_password.reveal())
     vault.run(f"user {verb} crypto_user")
     assert vault.password("crypto_user") == new_password

@@ -1,17 +1,18 @@
 """`config set` and `config unset`, and the hints that name them."""
 
 import shlex
-from dataclasses import fields
+from dataclasses import fields, replace
 
 import pytest
 from support.command_run import hsmctl
-from support.world import World
+from support.world import CLUSTER, FakePlane, World, three_hsms
 
 from hsmctl.app.commands.config import ClientSettings, ClusterSettings, ContextDetails, TokenSettings
 from hsmctl.base.command import commands_in
 from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, check_may_write, keys
+from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.base.settings.loader import read
 from hsmctl.base.settings.typed import typed_source
@@ -194,9 +195,39 @@ def test_the_old_place_of_a_password_is_printed(path, key, place, line, shown):
     assert "hunter2" not in ran.err
 
 
-def test_a_new_section_by_name_warns_of_the_sections_by_id(path):
-    assert "ignored" not in config(path, "set cluster.billing.user ann").err
-    assert "ignored" not in config(path, "set cluster.cluster-a2b3c4d5e6f.user ann").err
-    ran = config(path, "set cluster.payments.user bob")
+def clusters_named_payments(path, *cluster_ids):
+    """Runs `config` where these clusters have that name, and a section by id."""
+    clusters = [replace(three_hsms(), cluster_id=cluster_id, tags={"Name": "payments"}) for cluster_id in cluster_ids]
+    for cluster_id in cluster_ids:
+        config(path, f"set cluster.{cluster_id}.user ann")
+    world = World(plane=FakePlane(*clusters))
+    return lambda line: hsmctl(world, "config", *line.split(), folder=path.parent)
+
+
+def test_a_name_leads_to_the_section_by_id(path):
+    run = clusters_named_payments(path, CLUSTER)
+    run("set cluster.payments.user bob cluster.payments.crypto_users cy")
+    run("unset cluster.payments.crypto_users")
+    sections = read(path)["prod"].cluster
+    assert sections[CLUSTER] == ClusterEntry(user="bob")
+    assert "payments" not in sections
+
+
+def test_a_hidden_section_by_name_is_the_one_that_is_removed(path):
+    config(path, "set cluster.payments.user bob")
+    clusters_named_payments(path, CLUSTER)("unset cluster.payments")
+    assert set(read(path)["prod"].cluster) == {"orders", CLUSTER}
+
+
+def test_a_name_of_two_sections_by_id_is_refused(path):
+    ran = clusters_named_payments(path, CLUSTER, "cluster-b3c4d5e6f7g")("set cluster.payments.user bob")
+    assert ran.code == ExitCode.USAGE
+
+
+def test_without_aws_a_section_by_name_is_written_with_a_warning(path):
+    config(path, f"set cluster.{CLUSTER}.user ann")
+    world = World()
+    world.plane.error = Denied("DescribeClusters")
+    ran = hsmctl(world, "config", "set", "cluster.payments.user", "bob", folder=path.parent)
     assert ran.code == 0
-    assert "cluster.payments is ignored if payments has a section by id (cluster-a2b3c4d5e6f)" in ran.err
+    assert f"cluster.payments is ignored if payments has a section by id ({CLUSTER})" in ran.err

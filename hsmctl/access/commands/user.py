@@ -136,7 +136,10 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
 @through()
 @changes
 def unlock_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Unlock a user by setting a password. It may be the old one; one that the HSMs have refused needs --confirm."""
+    """Unlock a user by setting a password. It may be the old one.
+
+    It must be confirmed if the stored password was refused or may be another cluster's, or if its place is empty.
+    """
     return run_change(session, options, lambda: _users(session).plan_unlock(*reach.resolve(session), name))
 
 

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import HsmctlError, Interrupted, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Ui
 from hsmctl.base.settings.clusters import ID_PREFIX
-from hsmctl.base.settings.keys import UI, parse_key
-from hsmctl.base.settings.loader import LAB, chosen, config_path, folders, load_lab_context
+from hsmctl.base.settings.keys import UI, dotted, parse_key
+from hsmctl.base.settings.loader import LAB, chosen, config_path, folders, load, load_lab_context
 from hsmctl.base.text_format import some
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
@@ -23,6 +23,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 
 if TYPE_CHECKING:
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.base.settings.editor import ConfigFile
 
 
@@ -60,11 +61,11 @@ def set_values(session: Session, words: tuple[str, ...], like: str, *, add: bool
     'command:PROGRAM ARGS', fd:N or prompt.
     """
     typed = _pairs(words)
+    sections = _SectionNames(session, typed)
     with _editing(session, typed, may_create=True, create=create) as (file, context):
-        settings = {_own_key(key, context): value for key, value in typed.items()}
-        old_sections = file.cluster_sections(context)
+        settings = {sections.key_in_force(_own_key(key, context)): value for key, value in typed.items()}
         file.set(context, settings, add=add, like=like)
-        file.warnings += _possibly_ignored(old_sections, file.cluster_sections(context))
+        file.warnings += sections.warnings
         _check_user_names(settings)
         _check_ui(settings)
     changed = ConfigChanged(
@@ -77,9 +78,11 @@ def set_values(session: Session, words: tuple[str, ...], like: str, *, add: bool
 @click.argument("keys", nargs=-1, required=True, metavar="KEY...")
 def unset(session: Session, keys: tuple[str, ...]) -> int:
     """Remove settings of the current context, or a whole client, token or section of a cluster."""
+    sections = _SectionNames(session, keys)
     with _editing(session, keys) as (file, context):
-        for key in keys:
-            file.unset(context, _own_key(key, context))
+        for typed_key in keys:
+            key = _own_key(typed_key, context)
+            file.unset(context, key if file.has(context, key) else sections.key_in_force(key))
     changed = ConfigChanged(path=str(file.path), context=context or None, set=(), unset=tuple(file.removed))
     return session.show_local(UNSET, changed, warnings=tuple(file.warnings))
 
@@ -117,17 +120,54 @@ def _editing(
         file.warnings += [f"{key} was {place}" for key, place in old_places.items() if place not in new_places]
 
 
-def _possibly_ignored(old_sections: Sequence[str], sections: Sequence[str]) -> list[str]:
-    """A warning for each new section by name that a section by id may hide; only AWS knows the name of an id."""
-    ids = [section for section in sections if section.startswith(ID_PREFIX)]
-    if not ids:
-        return []
-    return [
-        f"the new section cluster.{name} is ignored if {name} has a section by id ({some(ids)}); "
-        f"in that case, write its id instead of {name} in the key"
-        for name in sections
-        if name not in old_sections and name not in ids
-    ]
+class _SectionNames:
+    """Leads from a cluster's name to its section by id, which hides one by name. Only AWS knows the name of an id."""
+
+    def __init__(self, session: Session, keys: Iterable[str]) -> None:
+        """AWS is asked before the file is locked, and only if a key has a name and the context a section by id."""
+        self.warnings: list[str] = []
+        self._section_ids: list[str] = []
+        self._clusters: Sequence[Cluster] = ()
+        try:
+            context = load(session.flags, session.environ).context
+        except HsmctlError:  # the command may be about to create or to correct it
+            return
+        self._section_ids = [section for section in context.cluster if section.startswith(ID_PREFIX)]
+        names = {_cluster_name(_own_key(key, context.name)) for key in keys} - {""}
+        if not (names and self._section_ids):
+            return
+        try:
+            self._clusters = session.connection.account.clusters()
+        except Interrupted:
+            raise
+        except HsmctlError as error:
+            self.warnings = [
+                f"cluster.{name} is ignored if {name} has a section by id ({some(self._section_ids)}); in that case, "
+                f"write its id instead of {name} in the key. AWS could not be asked: {error}"
+                for name in sorted(names)
+            ]
+
+    def key_in_force(self, key: str) -> str:
+        """The key in the section that applies to the cluster which it names.
+
+        Raises:
+            UsageError: several clusters have that name, and each has a section by id.
+        """
+        name = _cluster_name(key)
+        cluster_ids = [cluster.cluster_id for cluster in self._clusters if name and cluster.name == name]
+        if not cluster_ids or any(cluster_id not in self._section_ids for cluster_id in cluster_ids):
+            return key
+        if len(cluster_ids) > 1:
+            raise UsageError(key, f"several clusters are named {name}", f"write one of their ids: {some(cluster_ids)}")
+        return dotted(("cluster", cluster_ids[0], *parse_key(key).parts[2:]))
+
+
+def _cluster_name(key: str) -> str:
+    """The NAME of a key `cluster.NAME.…`; empty for an id and for any other key."""
+    match parse_key(key).parts:
+        case ("cluster", str(name), *_) if not name.startswith(ID_PREFIX):
+            return name
+    return ""
 
 
 def _pairs(words: Sequence[str]) -> dict[str, str]:

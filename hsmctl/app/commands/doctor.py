@@ -253,9 +253,7 @@ def _state_problems(session: Session) -> tuple[StateProblem, ...]:
 
     local_state = session.local_state
     folder = local_state.settings.state_folder
-    if folder.exists():
-        return tuple(state_problems(folder, local_state.clock, partial(_read_state, session)))
-    return ()
+    return tuple(state_problems(folder, local_state.clock, partial(_read_state, session)))
 
 
 def _read_state(session: Session, path: Path) -> None:
@@ -323,6 +321,20 @@ def _secrets(session: Session) -> Iterator[CheckResult]:
             yield CheckResult(level=level, what="passwords", says=says, next_step=error.hint or None)
     if errors and not any(errors.values()):
         yield CheckResult(level=FindingLevel.OK, what="passwords", says=f"{len(errors):,} stored and readable")
+    if not connection.context.conveniences.own_secrets:
+        yield from _shared_places(session, activated)
+
+
+def _shared_places(session: Session, clusters: Sequence[Cluster]) -> Iterator[CheckResult]:
+    """A warning for each place of a password that serves clusters which are not copies of each other."""
+    from hsmctl.password.places import PasswordPlaces
+
+    for shared in session.connection.use(PasswordPlaces).shared_by_unrelated(clusters):
+        says = (
+            f"{' and '.join(shared.clusters)} read that of {shared.user} from one place, but are not copies of each "
+            f"other; if their passwords differ, five runs with fresh state folders lock {shared.user}"
+        )
+        yield CheckResult(level=FindingLevel.WARN, what="passwords", says=says, next_step=shared.fix)
 
 
 def _lab(session: Session) -> CheckResult:

@@ -13,11 +13,15 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import SourceKind
-from hsmctl.base.settings.clusters import is_template
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, password_key
+from hsmctl.base.settings import Context
+from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.base.settings.hints import PASSWORD_SOURCE
+from hsmctl.base.settings.typed import typed_source
 from hsmctl.base.text_format import counted, some
+from hsmctl.connection import is_stored
 from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.user import KMS_USER, HsmUser
+from hsmctl.password.places import PasswordPlaces, sources_by_user
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 
 _PLACES = "Give a place, not the password: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER or prompt."
@@ -35,6 +39,7 @@ class UserSetup:
         self._is_new = is_new
         self._users: Sequence[HsmUser] = ()
         self._allowed: list[str] = []
+        self._skipped: list[str] = []
         self.used_answers: set[str] = set()
         """The keys of `Answers.password_sources` that name a user of this cluster."""
 
@@ -57,6 +62,8 @@ class UserSetup:
                     self._add(console, name, question, given[name])
             if known:
                 self._test_known(console, known)
+        for name in self._skipped:
+            self._count_only(name)
         return self._allowed
 
     def _test_known(self, console: CliConsole, names: Sequence[str]) -> None:
@@ -92,31 +99,77 @@ class UserSetup:
     def _is_known(self, name: str) -> bool:
         """Whether the context says how this user of this cluster logs in."""
         cluster_id = self._cluster.cluster_id
-        if self._connection.checking_source(cluster_id, name) is None:
-            return name in self._connection.named_crypto_users(cluster_id)
-        return not self._inherits_password(name)
+        if self._inherits_password(name):
+            return False
+        is_named = name in self._connection.named_crypto_users(cluster_id)
+        return is_named or is_stored(self._connection.checking_source(cluster_id, name))
 
     def _inherits_password(self, name: str) -> bool:
         """Whether the user would get the password of a namesake in another cluster."""
         context = self._draft.context
-        shared = context.password if name == context.user.lower() else context.passwords.get(name)
+        shared = sources_by_user(context.user, context).get(name)
         in_force = self._connection.checking_source(self._cluster.cluster_id, name)
-        return self._is_new and shared is not None and shared == in_force and not is_template(shared)
+        return self._is_new and shared is not None and shared == in_force
 
     def _add(self, console: CliConsole, name: str, question: Question, given: str) -> None:
         if self._conversation.insist(question, partial(self._test_and_save, console, name), given):
             return
         self._draft.drop()
-        if self._inherits_password(name):
-            self._draft.save(self._settings(name, SourceKind.PROMPT), self._draft.section(self._cluster))
+        says = f"The keys of {name} are only counted"
+        is_decided = self._conversation.dialog.can_ask  # a script that lacks an option has not chosen anything
+        if self._inherits_password(name) or (is_decided and not self._has_own_place(name)):
+            self._skipped.append(name)
+        elif self._is_known(name):
+            says += " now; the context keeps the place of its password"
         options = {} if self._conversation.dialog.can_ask else {"--password-source": Blank(f"{name}={PASSWORD_SOURCE}")}
         fix = Command("config setup", cluster=None, options=options)
-        self._conversation.omit(f"The keys of {name} are only counted", fix)
+        self._conversation.omit(says, fix)
+
+    def _has_own_place(self, name: str) -> bool:
+        """Whether counting a user would overwrite the only setting that says where its password is."""
+        key_user = self._connection.context_of(self._cluster).user
+        source = sources_by_user(key_user, self._own_settings()).get(name)
+        return is_stored(source) and not self._connection.use(PasswordPlaces).readers(self._cluster, name, source)
+
+    def _count_only(self, name: str) -> None:
+        """Save that no check of this cluster asks for a user's password, or logs in with an inherited one."""
+        section = self._draft.section(self._cluster)
+        if name == self._connection.context_of(self._cluster).user.lower():
+            self._choose_other_user()
+        context = self._connection.context_of(self._cluster)
+        settings = {"count_only_users": json.dumps(sorted({*self._counted_users(), name}))}
+        if is_stored(self._connection.checking_source(self._cluster.cluster_id, name)):
+            settings |= self._connection.use(PasswordPlaces).settings(self._cluster, section, name, SourceKind.PROMPT)
+        others = [user for user in context.crypto_users if user.lower() != name]
+        if len(others) < len(context.crypto_users):
+            settings["crypto_users"] = json.dumps(others)
+        self._draft.save(settings, section)
+
+    def _choose_other_user(self) -> None:
+        """Give the key commands a user whose password was not skipped, if there is one."""
+        for user in self._users:
+            source = self._connection.checking_source(self._cluster.cluster_id, user.name)
+            if source and user.may_own_keys and user.name not in (KMS_USER, *self._skipped):
+                settings = {"user": user.name, "password": typed_source(source)}
+                self._draft.save(settings, self._draft.section(self._cluster))
+                return
+
+    def _counted_users(self) -> set[str]:
+        return {user.lower() for user in self._own_settings().count_only_users}
+
+    def _own_settings(self) -> Context | ClusterEntry:
+        """What is saved where this cluster's answers go: in its section, or in the context."""
+        context = self._draft.context
+        if section := self._draft.section(self._cluster):
+            return context.cluster.get(section.like or section.name, ClusterEntry())
+        return context
 
     def _test_and_save(self, console: CliConsole, name: str, source: str) -> None:
         section = self._draft.section(self._cluster)
         self._draft.drop()
         settings = self._settings(name, source)
+        if name in self._counted_users():
+            settings["count_only_users"] = json.dumps(sorted(self._counted_users() - {name}))
         self._draft.try_out(settings, section)
         if source != SourceKind.PROMPT:
             self._login(name)  # reads the password, which costs no attempt
@@ -149,10 +202,11 @@ class UserSetup:
         has_user = any(user.name == context.user.lower() for user in self._users)
         if not context.user or (self._is_new and not has_user):
             return {"user": name, "password": source}
-        key = password_key(context.user, name)
-        if source == SourceKind.PROMPT and key != "password" and name not in context.crypto_users:
-            return {key: source, "crypto_users": json.dumps([*context.crypto_users, name])}
-        return {key: source}
+        section = self._draft.section(self._cluster)
+        settings = self._connection.use(PasswordPlaces).settings(self._cluster, section, name, source)
+        if source == SourceKind.PROMPT and "password" not in settings and name not in context.crypto_users:
+            settings["crypto_users"] = json.dumps([*context.crypto_users, name])
+        return settings
 
     def _may_try(self, text: str) -> bool:
         consent = self._conversation.answers.test_passwords

@@ -133,6 +133,9 @@ def _with_table(context: Context, entry: ClusterEntry) -> Context:
     passwords.update(entry.passwords)
     if not entry.password:
         password = entry.passwords.get(user.lower(), password)
+    if password == Source(SourceKind.PROMPT) and user.lower() in map(str.lower, entry.count_only_users):
+        password = None  # key commands still ask for it; checks do not
+        passwords.pop(user.lower(), None)
     clients = unassigned_clients(context)
     if entry.clients is not None:
         by_name = {client.name: client for client in context.clients}

@@ -78,9 +78,9 @@ class ConfigFile:
         """The contexts with the changes so far."""
         return contexts_in(decoded(self.text.encode(), str(self.path)), self.path)
 
-    def cluster_sections(self, context: str) -> tuple[str, ...]:
-        """The ids and names of the clusters that have a section in a context."""
-        return tuple(self._member_names(context, "cluster"))
+    def has(self, context: str, name: str) -> bool:
+        """Whether the file has this setting or section."""
+        return self._value(self._path_of(context, parse_key(name))) is not None
 
     def password_places(self, context: str) -> dict[str, str]:
         """By key, the places of a context's passwords as they are typed; a command's arguments may be secret."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hsmctl.base.errors import HsmctlError, NoCustomerCa
-from hsmctl.base.settings.hints import ADD_CRYPTO_USER, PASSWORD_SOURCE, SET_CUSTOMER_CA, config_set
+from hsmctl.base.settings.hints import SET_CUSTOMER_CA
 
 
 def customer_ca_hint(error: HsmctlError) -> str:
@@ -11,10 +11,3 @@ def customer_ca_hint(error: HsmctlError) -> str:
     if isinstance(error, NoCustomerCa):
         return SET_CUSTOMER_CA
     return "put the certificate of the cluster's CA into the file that customer_ca names"
-
-
-def stored_login_hint(*, has_user: bool) -> str:
-    """What to do if there is no crypto user whose password can be read without a prompt."""
-    if has_user:
-        return "say where the crypto user's password is stored: " + config_set({"password": PASSWORD_SOURCE})
-    return ADD_CRYPTO_USER

@@ -1,7 +1,7 @@
 """What to do about a stored password that may be outdated.
 
 The advice never sets that password on the HSMs: it may have been replaced because it leaked, and applications that
-have the new one would lock the user.
+have the new one would lock the user. Nor does it change a place that another cluster reads.
 """
 
 from __future__ import annotations
@@ -9,9 +9,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, fill_blank
 from hsmctl.base.fix import Fix
-from hsmctl.base.settings.hints import config_set
+from hsmctl.base.settings.hints import PASSWORD_SOURCE
+from hsmctl.base.text_format import some
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,10 +37,12 @@ class StoredPassword:
     user: str
     place: str = ""
     """In the form of --sink; empty for a prompt or a command."""
-    setting: str = ""
-    """The key of the configuration that can name another place."""
-    like: str = ""
-    """The section that the key's section starts as a copy of."""
+    name_place: str = ""
+    """The command that names another place for this cluster alone; empty if the place's readers are unknown."""
+    shared_with: tuple[str, ...] = ()
+    """The other clusters, and contexts, that read the same source."""
+    is_restored: bool = False
+    """Whether the cluster was made from a backup."""
     change: LastChange | None = None
 
     @property
@@ -52,6 +55,8 @@ class StoredPassword:
     @property
     def history(self) -> str:
         """What the journal knows."""
+        if self.change is None and self.is_restored:
+            return "This cluster has the password of the time of its backup, unless someone has changed it."
         if self.change is None:
             return "Someone may have changed this password."
         changed = f"hsmctl set this password on {self.change.at:%Y-%m-%d at %H:%M} UTC"
@@ -69,9 +74,19 @@ class StoredPassword:
         if self.change and self.change.open_operation:
             return Fix(command=Command("operation resume", self.change.open_operation, cluster=None))
         if self.change and self.change.is_pending:
+            if self.shared_with:
+                return self._own_place_fix(f"the pending password beside {self.change.place}")
             return Fix(says=f"replace the password in {self.change.place} with the pending one beside it")
         if self.moved_to:
-            return Fix(command=config_set({self.setting: self.moved_to}, like=self.like))
+            return Fix(command=fill_blank(self.name_place, PASSWORD_SOURCE, self.moved_to))
+        if self.shared_with:
+            return self._own_place_fix(f"the current password of {self.user}")
+        if not self.name_place:
+            return Fix(says=f"store the current password of {self.user} in a place that only this cluster reads")
         if self.place:
             return Fix(says=f"store the current password of {self.user} in {self.place}")
         return Fix(says=f"enter the current password of {self.user} in the source that the context names")
+
+    def _own_place_fix(self, password: str) -> Fix:
+        says = f"store {password} in a new place, because the present one is also read for {some(self.shared_with)}"
+        return Fix(says=says, command=self.name_place)

@@ -12,6 +12,7 @@ from functools import partial
 from glob import glob
 from pathlib import Path
 from shlex import quote
+from tempfile import TemporaryFile
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -47,9 +48,12 @@ class StateProblem:
 
 
 def state_problems(folder: Path, clock: Clock, read: Callable[[Path], object]) -> Iterator[StateProblem]:
-    """Every problem of an existing state folder; `read` reads a file as commands do, and raises their error."""
-    yield from _disk(folder)
-    yield from _access(folder, 0o700)
+    """Every problem of a state folder; `read` reads a file as commands do, and raises their error."""
+    nearest = next(path for path in (folder, *folder.parents) if os.path.lexists(path))
+    if nearest != folder or not folder.is_dir():
+        yield from _write_failure(folder, nearest)
+        return
+    yield from [*_disk(folder), *_access(folder, 0o700)] or _write_failure(folder, folder)
     for path in _matching(folder, _FOLDERS):
         yield from _access(path, 0o700)
     for path in _matching(folder, ("locks/*",)):
@@ -64,6 +68,16 @@ def _matching(folder: Path, patterns: Iterable[str]) -> list[Path]:
     """The paths that can be looked at, without temporary files and those that were set aside."""
     names = (name for pattern in patterns for name in sorted(glob(pattern, root_dir=folder)))  # noqa: PTH207
     return [folder / name for name in names if ".damaged" not in name and os.access(folder / name, os.F_OK)]
+
+
+def _write_failure(folder: Path, nearest: Path) -> Iterator[StateProblem]:
+    """Try a temporary file in the nearest path that exists: modes do not show all that refuses one."""
+    try:
+        with TemporaryFile(dir=nearest):
+            pass
+    except OSError as error:
+        says = f"{folder} cannot be written ({nearest}: {error.strerror})"
+        yield StateProblem(says=says, next_step="set HSMCTL_STATE_HOME to a folder that you can write")
 
 
 def _disk(folder: Path) -> Iterator[StateProblem]:

@@ -16,13 +16,13 @@ from hsmctl.base.fanout import within
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.hints import config_set
-from hsmctl.base.settings.repairs import stored_login_hint
 from hsmctl.base.text_format import some
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, typed, verb
 from hsmctl.cli.view import View
 from hsmctl.connection import is_stored
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.all_clusters import AllClusterChecks, ClusterOutcome
 from hsmctl.sync.check_sources import has_evidence
 from hsmctl.sync.checks import SyncChecks
@@ -280,7 +280,8 @@ def _advise_setting(session: Session, result: EvidenceResult) -> None:
         failed_without_terminal = EvidenceLevel.LOGIN in evidence.failures and not session.out.interactive
         if not (context.user and context.password) or (failed_without_terminal and not is_stored(context.password)):
             owners = some([user.name for user in evidence.users if user.may_own_keys]) or "crypto users"
-            session.out.advise(f"to check the keys of {owners} too, " + stored_login_hint(has_user=bool(context.user)))
+            hint = session.connection.use(PasswordPlaces).missing_login_hint(evidence.cluster_id)
+            session.out.advise(f"to check the keys of {owners} too, " + hint)
 
 
 def _show_comparison(session: Session, result: ComparisonResult, request: SyncRequest) -> int:
