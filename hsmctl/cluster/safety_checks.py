@@ -15,7 +15,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Reader
-from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
@@ -24,7 +24,7 @@ from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules import safety_checks
 from hsmctl.cluster.rules.count_gaps import latest, latest_together, recent
-from hsmctl.cluster.rules.safety_checks import AWAITS_COUNTS, LAST_COPY_WAIVER, Removal, removal_of
+from hsmctl.cluster.rules.safety_checks import Removal, removal_of
 from hsmctl.connection import Service
 
 T = TypeVar("T")

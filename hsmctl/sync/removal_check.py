@@ -13,12 +13,13 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Playbook
-from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.hsm_steps import deletions_from
-from hsmctl.cluster.rules.safety_checks import AWAITS_COUNTS, LAST_COPY_WAIVER, awaiting_new_counts, has_keys
+from hsmctl.cluster.rules.safety_checks import awaiting_new_counts, has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.user import HsmUser
@@ -28,8 +29,9 @@ from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.key_events import has_key_changes
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.last_copy import (
     CopyAtRisk,
@@ -81,7 +83,7 @@ class RemovalCheck(Service):
                 steps.append(checked_step)
             else:
                 steps.append(step)
-        warnings = (*plan.warnings, *unseen_loss_warnings(cluster.cluster_id, risks))
+        warnings = (*plan.warnings, *unseen_loss_warnings(risks))
         return replace(plan, steps=tuple(steps), warnings=warnings).waiving({LAST_COPY_WAIVER: last_copy_reason})
 
     def added_to(self, playbook: Playbook) -> Playbook:
@@ -162,8 +164,18 @@ class _Search:
             owners_to_list=self._owners_to_list(at_risk, copies, report.evidence),
             obstacle=self._obstacle,
             rests_on_counts=report.evidence.keys is None or bool(report.evidence.unlisted_owners),
-            smallest_gap=report.smallest_gap,
+            may_hide_loss=self._may_hide_loss(report.evidence),
+            listing_fix=next((other.fix for other in report.evidence.unlisted if other.fix), ""),
         )
+
+    def _may_hide_loss(self, evidence: ClusterEvidence) -> bool:
+        """Counts vouch for keys that nobody lists only while they are equal and no key comes or goes."""
+        if evidence.key_scope and evidence.key_scope.complete:
+            return False
+        counts = {sample.value for samples in evidence.series.get(KEY_METRIC, {}).values() for sample in samples}
+        if len(counts) != 1:
+            return True
+        return has_key_changes(self._service.use(EvidenceChecks).logs(evidence, evidence.active, SETTLED, None))
 
     def _check(self) -> CoverageReport:
         """Users need only a client host, keys also a stored login."""
@@ -267,24 +279,6 @@ def _leaving(step: Step, plan: Plan) -> tuple[str, ...]:
     The last HSM of a cluster counts as remaining, because the cluster is restored from its backup.
     """
     return tuple(deletion.hsm for deletion in deletions_from(step, plan) if not deletion.last)
-
-
-def with_typed_reason(plan: Plan) -> Plan:
-    """The plan whose deletions accept uncounted keys, if the reason for that was given after it was made."""
-    reasons = {check.waiver: check.waived for step in plan.steps for check in step.preconditions if check.waived}
-    reason = reasons.get("--allow-unequal") or reasons.get(LAST_COPY_WAIVER)
-    if not reason:
-        return plan
-
-    def told(check: Precondition) -> Precondition:
-        if AWAITS_COUNTS in check.inputs:
-            return replace(check, inputs={**check.inputs, AWAITS_COUNTS: reason})
-        if check.key == SafetyCheck.LAST_COPY:
-            return replace(check, inputs=replace(LastCopyInputs.of(check.inputs), unchecked_reason=reason).stored())
-        return check
-
-    steps = tuple(replace(step, preconditions=tuple(map(told, step.preconditions))) for step in plan.steps)
-    return replace(plan, steps=steps)
 
 
 def _with_check(step: Step, check: Precondition) -> Step:

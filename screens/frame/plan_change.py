@@ -93,8 +93,6 @@ async def confirm_and_apply(
     """
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 
-    from hsmctl.sync.removal_check import with_typed_reason
-
     session = screen.session
     review = _Review(screen)
     try:
@@ -118,7 +116,7 @@ async def confirm_and_apply(
     if before:
         before()
     _show_bring_up(screen, window, confirmed, confirmed.cluster_id or "")
-    change = session.apply(with_typed_reason(confirmed), review.secrets.playbook)
+    change = session.apply(confirmed, review.secrets.playbook)
     is_a_fix = any(isinstance(below, ConfirmWindow) for below in screen.app.screen_stack)
     if confirmed.noun == "key" and not is_a_fix:
         await _wait_for_result(screen.hsmctl_app, window, change)

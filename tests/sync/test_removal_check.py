@@ -27,7 +27,6 @@ from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Finding, Observation, Scope, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.state.rules.past_check import Cell, PastCheck, PastProblem, PastReplica
-from hsmctl.sync.removal_check import with_typed_reason
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.last_copy import is_at_risk, user_remains
 from hsmctl.token.rules.key import Identity, ObjectClass
@@ -566,7 +565,7 @@ def test_a_replacement_that_needs_the_waiver_does_not_wait_for_the_old_hsm(world
 def test_a_reason_typed_into_the_plan_reaches_the_checks_before_the_deletion(world, stored, tmp_path) -> None:
     world.estate.keys[SICK] = ()
     connection = world.hsmctl(stored, folder=tmp_path)
-    typed = with_typed_reason(removal(connection).waiving({"--allow-unequal": "test"}))
+    typed = removal(connection).waiving({"--allow-unequal": "test"})
     given = removal(connection, {SafetyCheck.COUNTS: "test"})
     [typed_inputs, given_inputs] = (
         [check.inputs for step in plan.steps for check in step.preconditions] for plan in (typed, given)

@@ -31,6 +31,7 @@ from typing import Any
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import counted
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.precondition import Precondition as Precondition
 
@@ -122,16 +123,17 @@ class Plan:
         return tuple(precondition for precondition in (*self.preconditions, *of_steps) if not precondition.met)
 
     def waiving(self, reasons: Mapping[str, str]) -> Plan:
-        """The plan with unmet preconditions waived; `reasons` holds a reason by option, such as --allow-outage."""
+        """The plan with unmet preconditions waived; `reasons` holds a reason by option, such as --allow-outage.
 
-        def waived(preconditions: tuple[Precondition, ...]) -> tuple[Precondition, ...]:
-            return tuple(
-                precondition.waived_by(reasons.get(precondition.waiver, precondition.waived))
-                for precondition in preconditions
-            )
+        A reason that accepts unequal or lost keys also reaches the checks that are repeated before each deletion.
+        """
+        unchecked_reason = reasons.get(UNCHECKED_WAIVER) or reasons.get(LAST_COPY_WAIVER, "")
 
-        steps = tuple(replace(step, preconditions=waived(step.preconditions)) for step in self.steps)
-        return replace(self, preconditions=waived(self.preconditions), steps=steps)
+        def waive(check: Precondition) -> Precondition:
+            return check.waived_by(reasons.get(check.waiver, check.waived)).accepting_unchecked_keys(unchecked_reason)
+
+        steps = tuple(replace(step, preconditions=tuple(map(waive, step.preconditions))) for step in self.steps)
+        return replace(self, preconditions=tuple(map(waive, self.preconditions)), steps=steps)
 
     @property
     def confirmation(self) -> str:

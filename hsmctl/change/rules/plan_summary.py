@@ -27,7 +27,9 @@ def summarized(plan: Plan) -> Plan:
         steps_by_group.setdefault(step.group or number, []).append(step)
     checks_by_group: dict[object, list[Precondition]] = {}
     for number, check in enumerate(plan.preconditions):
-        checks_by_group.setdefault((check.group or number, check.holds, check.waived), []).append(check)
+        checks_by_group.setdefault((check.group or number, check.holds, check.is_partial, check.waived), []).append(
+            check
+        )
     return replace(
         plan,
         steps=tuple(map(_one_step, steps_by_group.values())),
@@ -52,7 +54,7 @@ def _one_check(checks: Sequence[Precondition]) -> Precondition:
     if any(check.fix != fix for check in checks):
         fix = f"for {first.key_label}: " + fix
     labels = _first_labels([check.key_label for check in checks])
-    return replace(first, what=statement, problem=statement, unknown=False, why=labels, fix=fix)
+    return replace(first, what=statement, problem=statement, unknown=first.is_partial, why=labels, fix=fix)
 
 
 def _first_labels(labels: Sequence[str]) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Grade
+from hsmctl.change.rules.interlock import REASON_INPUTS
 
 WAITS_FOR = "waits_for"
 """The input of a check whose reader can take minutes; its value says what it waits for."""
@@ -20,7 +21,7 @@ class Precondition:
     """The requirement, as a sentence that should be true."""
     holds: bool
     unknown: bool = False
-    """Whether the check itself failed, so that the result is unknown."""
+    """Whether the check failed or was made only in part. If it `holds` too, that does not refuse the plan."""
     grade: Grade = Grade.REPORTED
     why: str = ""
     """What the check found."""
@@ -56,6 +57,11 @@ class Precondition:
         return self.holds or bool(self.waived)
 
     @property
+    def is_partial(self) -> bool:
+        """Whether it lets the plan go on, although it was not fully checked. It is shown without a tick."""
+        return self.holds and self.unknown
+
+    @property
     def refusal(self) -> str:
         """What the error says if it is not met."""
         if self.unknown:
@@ -70,6 +76,11 @@ class Precondition:
         """
         if not self.met:
             raise Conflict(self.refusal, self.why, self.fix)
+
+    def accepting_unchecked_keys(self, reason: str) -> Precondition:
+        """The precondition whose reader goes on for this reason if it cannot check the keys before a deletion."""
+        reasons = {name: self.inputs[name] or reason for name in REASON_INPUTS if name in self.inputs}
+        return replace(self, inputs={**self.inputs, **reasons})
 
     def waived_by(self, reason: str) -> Precondition:
         """The precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""

@@ -21,18 +21,13 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.client_options import ALLOW_STALE
-from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import WAITS_FOR
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cluster.rules.count_gaps import CountsByMinute, by_minute, latest, latest_together, recent
 from hsmctl.cluster.rules.lasting_gaps import present_gap, present_gaps
 from hsmctl.host.rules.client_check import ClientState, judge_release
-
-LAST_COPY_WAIVER = "--allow-last-copy"
-
-AWAITS_COUNTS = "awaits_counts"
-"""The input of a check that waits for new counts; its value is the operator's reason for going on without them."""
 
 MOST_FRESH = timedelta(hours=26)
 """Maximum age of the newest backup: AWS takes one at least every 24 hours (user guide, backups)."""
@@ -287,7 +282,7 @@ def supports_type(host: str, state: Outcome[ClientState], hsm_type: str) -> Prec
     if not any(versions.values()):
         return replace(base, unknown=True, why="no component tells its version")
     why = ", ".join(f"{name} {version or 'of unknown version'}" for name, version in versions.items())
-    return replace(base, holds=True, why=why)
+    return replace(base, holds=True, unknown=not all(versions.values()), why=why)
 
 
 def newest_ready(backups: Sequence[Backup], cluster_id: str) -> Backup | None:
@@ -367,7 +362,8 @@ def equal_counts(
     why = f"about {most_keys} each"
     if smallest > 1:
         why += f"; the counts can miss a gap of fewer than {smallest:,} keys"
-    return replace(base, what="no ACTIVE HSM stays behind in its number of token keys", holds=True, why=why)
+    what = "no ACTIVE HSM stays behind in its number of token keys"
+    return replace(base, what=what, holds=True, unknown=smallest > 1, why=why)
 
 
 def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[Samples], now: datetime) -> Precondition:
@@ -425,9 +421,11 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
     counts = _current_counts(samples.value, removed | remaining, now)
     uncounted_ids = (removed | remaining) - counts.keys()
     fuller_hsms = []
+    smallest = 1
     # One that has stopped reporting is judged by its last counts.
     for hsm_id, own_counts in by_minute(samples.value, sorted(removed & latest(samples.value).keys())).items():
         gaps = [present_gap(own_counts, counts[other_id], now) for other_id in remaining & counts.keys()]
+        smallest = max([smallest, *(gap.smallest for gap in gaps)])
         if lead := min((gap.size for gap in gaps), default=0):
             count = latest(samples.value)[hsm_id]
             fuller_hsms.append(f"{hsm_id} holds {count}, the others {count - lead}")
@@ -444,6 +442,8 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
         return replace(base, why="; ".join(fuller_hsms), fix=fix, waiver=LAST_COPY_WAIVER)
     if uncounted_ids:
         return _uncounted(uncounted, uncounted_ids)
+    if smallest > 1:
+        return replace(base, holds=True, unknown=True, why=f"the counts can miss a gap of fewer than {smallest:,} keys")
     return replace(base, holds=True)
 
 
@@ -454,7 +454,8 @@ def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondit
     if not check.holds:
         return check
     why = "still to be checked: the deletion waits a few minutes for counts that are newer than its start"
-    return replace(check, what="the remaining HSMs held at least as many token keys when last counted", why=why)
+    what = "the remaining HSMs held at least as many token keys when last counted"
+    return replace(check, what=what, unknown=True, why=why)
 
 
 def counted_before(since: datetime, hsm_ids: Collection[str], samples: Samples, now: datetime) -> list[str]:

@@ -20,12 +20,11 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
 from hsmctl.base.text_format import counted, instant, printable, some
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.interlock import SafetyCheck
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.count_gaps import FRESH, by_minute, is_quiet, latest, recent
 from hsmctl.cluster.rules.lasting_gaps import present_gap
-from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER
-from hsmctl.host.rules.user import FULL, HsmUser, Trouble
+from hsmctl.host.rules.user import FULL, KMS_USER, HsmUser, Trouble
 from hsmctl.state.rules.observation import RECENT, Finding, Observation, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -40,7 +39,6 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.sightings import KeyIndex, seen_key
 
-UNCHECKED_WAIVER = "--allow-unequal"
 _SAME_VALUE = ("attributes", "sharing")
 """The causes with which every HSM has the key's value."""
 _MOST_NAMED = 3
@@ -88,8 +86,10 @@ class RemovalRisks:
     """Why the HSMs were not read one by one."""
     rests_on_counts: bool = False
     """Whether there may be keys that only the counts show."""
-    smallest_gap: int = 1
-    """The fewest keys whose loss the counts would show."""
+    may_hide_loss: bool = False
+    """Whether the counts cannot rule out that such a key is only on the HSMs that are removed."""
+    listing_fix: str = ""
+    """How to let hsmctl list more keys."""
 
 
 def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
@@ -298,18 +298,23 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
             waiver=UNCHECKED_WAIVER,
         )
         return unknown.waived_by(inputs.unchecked_reason)
-    return replace(base, holds=True, why=_with_unlisted(risks.basis, risks))
+    return replace(base, holds=True, unknown=risks.rests_on_counts, why=_with_unlisted(risks.basis, risks))
 
 
-def unseen_loss_warnings(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
+def unseen_loss_warnings(risks: RemovalRisks) -> Iterator[str]:
     """Warn if the deletion can lose keys that neither a listing nor the counts would show."""
-    if risks.unlisted_owners and risks.smallest_gap > 1:
-        yield (
-            f"keys of {printable(some(sorted(risks.unlisted_owners)))} that no remaining HSM has would be lost: they"
-            f" were not listed, and the counts can miss a gap of fewer than {risks.smallest_gap:,} keys; "
-            + Command("sync check", cluster=cluster_id)
-            + " lists the keys of every crypto user whose password is stored"
-        )
+    if not risks.may_hide_loss:
+        return
+    owners = printable(", ".join(sorted(risks.unlisted_owners))) or "any crypto user"
+    fix = risks.listing_fix or "set up a client host and stored passwords: " + Command("config setup", cluster=None)
+    if risks.unlisted_owners == (KMS_USER,):
+        fix = "wait until no key has been created or deleted for an hour"
+    elif risks.failure:
+        fix = "fix what " + Command("sync check", cluster=SAME_CLUSTER) + " reports"
+    yield (
+        f"keys of {owners} that no remaining HSM has would be lost: they were not listed, and the counts are not"
+        " steady enough to rule that out. To be sure, " + fix
+    )
 
 
 def _with_unlisted(why: str, risks: RemovalRisks) -> str:

@@ -12,6 +12,7 @@ from hsmctl.host.rules.reported import ReportedKey
 CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
 INSERT = "CN_INSERT_MASKED_OBJECT_USER"
 TOMBSTONE = "CN_TOMBSTONE_OBJECT"
+_DESTROY_SESSION_KEY = "CN_DESTROY_OBJECT"
 CLOCK_DIFFERENCE = timedelta(minutes=1)
 """How far the clock of an HSM can be from that of this machine."""
 
@@ -50,6 +51,23 @@ def logged_keys(
             events = [(hsm_id, entry) for hsm_id, entry in events if entry.at >= earliest - CLOCK_DIFFERENCE]
         logged[key.reference] = _replayed(events)
     return logged
+
+
+def has_key_changes(logs: Mapping[str, Sequence[AuditEntry]]) -> bool:
+    """Whether a key was created, copied or deleted."""
+    return bool(_events(logs))
+
+
+def has_unlisted_key(logs: Mapping[str, Sequence[AuditEntry]], keys: Sequence[ReportedKey], before: datetime) -> bool:
+    """Whether a key that was made before this time still exists, and is none of these. Logs name no key's owner."""
+    handles: set[int] = set()
+    entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.code == SUCCESS]
+    for _, entry in sorted(entries, key=_in_time_order):
+        if entry.opcode in CREATES and entry.at <= before:
+            handles.update(entry.handles)
+        elif entry.opcode in (TOMBSTONE, _DESTROY_SESSION_KEY):
+            handles.difference_update(entry.handles)
+    return bool(handles.difference(map(handle_of, keys)))
 
 
 def handle_of(key: ReportedKey) -> int:
