@@ -31,6 +31,8 @@ class PreconditionRow:
     way_out: str | None
     problem: str | None = None
     """What is wrong; null if it holds."""
+    partial: bool = False
+    """Whether it holds only as far as it was checked; `why` says what is left open."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -149,6 +151,7 @@ def _precondition(precondition: Precondition) -> PreconditionRow:
         why=precondition.why or None,
         way_out=precondition.fix or None,
         problem=None if precondition.holds else precondition.refusal,
+        partial=precondition.is_partial,
     )
 
 
@@ -205,6 +208,8 @@ def plan_view(plan: Plan) -> View[PlanShown]:
 
 
 def _precondition_mark(precondition: PreconditionRow) -> Mark:
+    if precondition.partial:
+        return Mark.UNREADABLE
     if precondition.holds:
         return Mark.REPORTED
     if precondition.waived:

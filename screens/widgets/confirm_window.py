@@ -259,10 +259,15 @@ class ConfirmWindow(Window[Plan | None]):
             yield VerticalGroup(_part(effects), _part(cost, "if-short"), _part(warnings), classes="effects")
 
     def _folds(self, plan: Plan) -> Iterator[Widget]:
-        passed = [check for check in plan_text.checks_of(plan) if check.holds and not check.fingerprint]
+        holding = [self._wording.check(check) for check in plan_text.checks_of(plan) if check.holds]
+        passed = [check for check in holding if not (check.fingerprint or check.is_partial)]
+        incomplete = [check for check in holding if check.is_partial]
         if passed:
-            title = f"✓ {len(passed)} of {counted(len(passed) + len(self._failed), 'check')} passed"
-            yield _fold(title, partial(plan_text.check_lines, [self._wording.check(check) for check in passed]))
+            total = len(passed) + len(incomplete) + len(self._failed)
+            yield _fold(f"✓ {len(passed)} of {counted(total, 'check')} passed", partial(plan_text.check_lines, passed))
+        if incomplete:
+            title = f"{Mark.UNREADABLE.glyph} {counted(len(incomplete), 'check')} made only in part"
+            yield _fold(title, partial(plan_text.check_lines, incomplete))
         command = self._command
         if command and self._offer.without_clients:
             command += " --update-clients" if self._updates_clients else " --no-update-clients"

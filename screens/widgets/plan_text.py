@@ -213,6 +213,8 @@ def plan_lines(plan: Plan, width: int) -> Iterator[Spans]:
 
 
 def _check_mark(check: Precondition) -> Mark:
+    if check.is_partial:
+        return Mark.UNREADABLE
     if check.holds:
         return check.grade.mark
     if check.waived:

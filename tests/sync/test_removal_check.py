@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from dataclasses import replace
 from datetime import timedelta
@@ -22,6 +23,7 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Finding, Observation, Scope, keys_of
@@ -571,3 +573,30 @@ def test_a_reason_typed_into_the_plan_reaches_the_checks_before_the_deletion(wor
         [check.inputs for step in plan.steps for check in step.preconditions] for plan in (typed, given)
     )
     assert typed_inputs == given_inputs
+
+
+@pytest.mark.parametrize("sign", ["one change of the counts", "a logged change"])
+def test_a_cluster_that_has_just_become_busy_gets_the_warning_and_needs_no_waiver(world, stored, sign):
+    add_bob(world)
+    if sign == "a logged change":
+        made = AuditEntry(at=world.clock.now(), sequence=1, opcode="CN_GENERATE_KEY", code=0, response="", handles=(9,))
+        world.audit.logs[A] = [made]
+    else:
+        world.estate.keys |= dict.fromkeys((A, B, C), (5.0, 5.0, 9.0))
+    ran = planned(world, stored, f"hsm remove {SICK}")
+    assert ran.code == 0
+    assert re.search("warning: keys of bob .* config set .*passwords.bob", ran.out)
+
+
+def test_the_check_for_a_last_copy_has_a_tick_only_if_every_user_was_listed(world, stored):
+    assert "✓ no key or user is known" in planned(world, stored, f"hsm remove {SICK}").out
+    add_bob(world)
+    assert "? no key or user is known" in planned(world, stored, f"hsm remove {SICK}").out
+
+
+def test_counts_that_can_miss_a_gap_have_no_tick_and_no_warning_if_all_keys_were_listed(world, stored):
+    world.estate.keys |= {A: (500.0, 510.0) * 15, B: (505.0,) * 30, C: (510.0, 500.0) * 15}
+    out = planned(world, stored, f"hsm remove {SICK}").out
+    assert "? no ACTIVE HSM stays behind" in out
+    assert "? the remaining HSMs hold" in out
+    assert "would be lost" not in out
