@@ -1,17 +1,53 @@
-"""Findings of the posture check that the configuration accepts."""
+"""Findings of `posture check` and `key lint` that the configuration accepts."""
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from datetime import date
+from fnmatch import fnmatchcase
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Waiver:
-    """A finding of the posture check that is accepted until a date."""
+    """A finding of an audit that is accepted until a date."""
 
     rule: str
+    """The id of a rule, with `*` and `?`."""
     reason: str
     until: date
     about: str = "*"
-    """What it covers: a cluster, user, role or address, with `*` and `?`."""
+    """What it covers: a cluster's id or name, a key's label, a user, role or address, with `*` and `?`."""
+
+    @property
+    def terms(self) -> str:
+        """Why the finding is accepted, and until when."""
+        return f"{self.reason}, until {self.until:%Y-%m-%d}"
+
+    @property
+    def unmatched_warning(self) -> str:
+        """What is said if its `about` matches nothing."""
+        return f"the waiver of {self.rule} has no effect: {self.about} matches no finding or cluster of this check"
+
+    def is_for(self, rule_id: str) -> bool:
+        """Whether it names this rule."""
+        return fnmatchcase(rule_id, self.rule)
+
+    def covers(self, names: Iterable[str]) -> bool:
+        """Whether it is about something that has one of these names."""
+        return self.about == "*" or any(fnmatchcase(name, self.about) for name in names if name)
+
+
+def longest_waiver(waivers: Iterable[Waiver], rule_id: str, names: Collection[str]) -> Waiver | None:
+    """Of the waivers that cover a finding, the one that ends last; it may have expired."""
+    covering = (waiver for waiver in waivers if waiver.is_for(rule_id) and waiver.covers(names))
+    return max(covering, key=lambda waiver: waiver.until, default=None)
+
+
+def unknown_rule_warnings(waivers: Iterable[Waiver], rule_ids: Collection[str]) -> list[str]:
+    """A warning for each waiver that names none of these rules."""
+    return [
+        f"the waiver of {waiver.rule} has no effect: it matches no rule; hsmctl help posture lists the rules"
+        for waiver in waivers
+        if not any(map(waiver.is_for, rule_ids))
+    ]

@@ -6,14 +6,18 @@ A source that cannot be read makes a rule unjudged, never kept.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Service
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.key_age import KeyOrigins, check_origins, journal_origins
 from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, judge
 from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.lint_waivers import apply_waivers
 from hsmctl.token.rules.replica import Replica
 
 _NO_CLUSTER = {"KY-09": "keys on a token have a single user, and PKCS#11 has no approvals"}
@@ -36,7 +40,22 @@ class KeyLinter(Service):
             records = replace(records, beyond=_NO_CLUSTER)
         else:
             records = replace(records, reports=all_keys.reports)
-        return judge(all_keys.inventory.keys, wanted, records)
+        cluster = self._cluster(all_keys.replica)
+        if cluster and not cluster.source_backup_id:
+            records = replace(records, cluster_created=cluster.created)
+        return self.waive(judge(all_keys.inventory.keys, wanted, records), all_keys.replica, cluster)
+
+    def waive(self, result: LintResult, replica: Replica, cluster: Cluster | None) -> LintResult:
+        """The result without what the context's waivers accept for this cluster or token."""
+        names = (replica.cluster_id or replica.name, cluster.name if cluster else "")
+        return apply_waivers(result, self.context.waivers, names, self.clock.now().date())
+
+    def _cluster(self, replica: Replica) -> Cluster | None:
+        """The cluster behind a token, if the context reaches AWS."""
+        if replica.cluster_id and not has_only_tokens(self.context):
+            with suppress(HsmctlError):
+                return self.account.anywhere(replica.cluster_id)
+        return None
 
     def origins(self, replica: Replica, replica_names: Sequence[str]) -> KeyOrigins | Doubt:
         """The keys' ages from this machine's records; the journal's are more precise than those of checks."""

@@ -49,7 +49,14 @@ from hsmctl.posture.rules.facts import (
     ClusterFacts,
     NetworkAccess,
 )
-from hsmctl.posture.rules.judge import PostureResult, judge_account, judge_cluster, needed_facts, worst_first
+from hsmctl.posture.rules.judge import (
+    PostureResult,
+    judge_account,
+    judge_cluster,
+    needed_facts,
+    waiver_warnings,
+    worst_first,
+)
 from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.status import StatusChecks, StatusOptions
@@ -96,6 +103,8 @@ class PostureReport:
     """The users of each cluster whose users were read."""
     key_scopes: Mapping[str, KeyScope] = field(default_factory=dict)
     """Whose keys were checked, for each cluster whose keys were listed."""
+    waiver_warnings: tuple[str, ...] = ()
+    """Which waivers match nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,12 +129,14 @@ class PostureChecks(Service):
         results = judge_account(about_account, self.context.waivers, options.rules)
         for facts in about_clusters:
             results += judge_cluster(facts, self.context.waivers, options.rules)
+        names = {facts.cluster.cluster_id: facts.cluster.name for facts in about_clusters}
         return PostureReport(
             account=about_account.account,
             region=self.account.region,
             at=about_account.at,
             clusters=tuple(facts.cluster for facts in about_clusters),
             results=worst_first(results),
+            waiver_warnings=waiver_warnings(self.context.waivers, results, names, has_all_clusters=not options.ids),
             made_by=self.account.caller().arn,
             of_lab=self.context.environment is ContextKind.LAB,
             users={

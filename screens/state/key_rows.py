@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime
 from typing import NamedTuple
 
 from hsmctl.screens.state.mark_rank import rank
@@ -278,7 +277,7 @@ def key_rows(
     ages = {}
     if origins and not isinstance(origins, Doubt):
         ages = ages_of(keys, origins, now)
-    violations = _violations(all_keys, origins, reports, now)
+    violations = _violations(connection, cluster, all_keys, origins, reports)
     evidence = check.coverage.evidence if check.coverage else None
     checked_reports: Reports = {}
     if evidence:
@@ -368,13 +367,18 @@ def _distinct(key: Key) -> Hashable:
 
 
 def _violations(
-    all_keys: AllKeys, births: KeyOrigins | Doubt, reports: Reports | None, now: datetime
+    connection: Connection,
+    cluster: Cluster | None,
+    all_keys: AllKeys,
+    births: KeyOrigins | Doubt,
+    reports: Reports | None,
 ) -> Mapping[Hashable, Sequence[Violation]]:
-    records = KeyRecords(now=now, births=births, user=all_keys.inventory.user.lower())
+    records = KeyRecords(now=connection.clock.now(), births=births, user=all_keys.inventory.user.lower())
     if reports:
         records = replace(records, reports=reports)
     by_key = defaultdict(list)
-    for violation in judge(all_keys.inventory.keys, LintOptions(), records).findings:
+    result = judge(all_keys.inventory.keys, LintOptions(), records)
+    for violation in connection.use(KeyLinter).waive(result, all_keys.replica, cluster).findings:
         by_key[_distinct(violation.key)].append(violation)
     return dict(by_key)
 

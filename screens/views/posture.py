@@ -169,4 +169,5 @@ def _verdict(report: PostureReport, width: int) -> list[Spans]:
     says = ", ".join(
         f"{counts[outcome]} {_WORDS.get(outcome, outcome)}" for outcome in PostureOutcome if counts[outcome]
     )
+    says = "; ".join((says, *report.waiver_warnings))
     return verdict_lines(mark, word, f"{counted(len(report.results), 'rule')}: {says}", width)

@@ -22,6 +22,7 @@ from hsmctl.base.settings.lines import key_lines, line_of
 from hsmctl.base.settings.loader import LAB, VARIABLES, config_path, config_text, context_from, read, read_ui
 from hsmctl.base.settings.values import nearest
 from hsmctl.base.text_format import counted
+from hsmctl.base.waiver import unknown_rule_warnings
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
@@ -66,6 +67,10 @@ def check(session: Session) -> int:
     ]
     errors = [(problem.key, problem.why, problem.fix) for problem in findings if not problem.is_note]
     notes = tuple(f"{problem.key}: {problem.why}" for problem in findings if problem.is_note)
+    if waivers := [waiver for context in contexts.values() for waiver in context.waivers]:
+        from hsmctl.posture.rules.judge import EVERY_RULE  # slow to import
+
+        notes += tuple(unknown_rule_warnings(waivers, EVERY_RULE))
     lines = key_lines(config_text(where))
     rows = [
         ConfigProblem(key=key, line=line_of(key, lines), why=why, fix=fix or None)

@@ -73,6 +73,16 @@ class UnjudgedRow:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class WaivedRow:
+    """A finding that a waiver accepts."""
+
+    rule: str
+    says: str
+    waiver: str
+    """Why it is accepted, and until when."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RuleRow:
     """The result of one rule."""
 
@@ -80,7 +90,7 @@ class RuleRow:
     severity: str
     says: str
     outcome: str
-    """`broken`, `unjudged`, `kept`, or `not-applicable` if the rule does not apply to this token."""
+    """`broken`, `unjudged`, `waived`, `kept`, or `not-applicable` if the rule does not apply to this token."""
     keys: int
     """Number of keys that the rule applies to."""
     findings: int
@@ -102,6 +112,7 @@ class KeyLint:
     """Whose keys were checked; null for a token that is no cluster."""
     findings: tuple[LintRow, ...]
     unjudged: tuple[UnjudgedRow, ...]
+    waived: tuple[WaivedRow, ...] = ()
     rules: tuple[RuleRow, ...]
 
 
@@ -116,21 +127,22 @@ def lint_document(listing: AllKeys, verdict: LintResult, on: str) -> KeyLint:
         key_scope=listing.scope,
         findings=tuple(_lint_row(finding, on, listing) for finding in verdict.findings),
         unjudged=(*(_unjudged_row(unjudged, uri) for unjudged in verdict.unjudged), *_unlisted_rows(listing, verdict)),
+        waived=tuple(
+            WaivedRow(rule=group.rule_id, says=str(group), waiver=group.waiver.terms) for group in verdict.waived
+        ),
         rules=tuple(_rule_row(rule, verdict) for rule in verdict.rules),
     )
 
 
 def _unlisted_rows(listing: AllKeys, verdict: LintResult) -> Iterator[UnjudgedRow]:
     """The keys that were not listed, for each rule."""
-    if verdict.gap is None:
-        return
     keys = len(listing.inventory.unreadable)
     if listing.scope and listing.scope.unseen_keys:
         keys = listing.scope.unseen_keys
     for result in verdict.rules:
-        if not result.beyond:
+        if result.gap:
             yield UnjudgedRow(
-                rule=result.rule.rule_id, keys=keys, why=verdict.gap.why, next_step=verdict.gap.fix, examples=()
+                rule=result.rule.rule_id, keys=keys, why=result.gap.why, next_step=result.gap.fix, examples=()
             )
 
 
@@ -173,8 +185,10 @@ def _outcome(judged: RuleResult, verdict: LintResult) -> str:
         return "not-applicable"
     if judged.broken:
         return "broken"
-    if judged.unjudged or verdict.gap:
+    if judged.unjudged or judged.gap:
         return "unjudged"
+    if any(group.rule_id == judged.rule.rule_id for group in verdict.waived):
+        return "waived"
     return "kept"
 
 
@@ -208,6 +222,8 @@ def _lint_lines(document: KeyLint, page: Page) -> Iterator[str]:
         if unlisted.next_step:
             yield from _step_lines(unlisted.next_step)
         yield ""
+    for row in document.waived:
+        yield from wrapped("–", f"{row.rule} waived ({row.waiver}): {row.says}".split(), page.width, 2)
     passed = [rule.rule for rule in document.rules if rule.outcome == "kept"]
     if passed:
         yield f"{Mark.REPORTED.glyph} passed: {', '.join(passed)}"
@@ -294,6 +310,8 @@ def _summary(document: KeyLint) -> str:
         )
         rules = ", ".join(dict.fromkeys(row.rule for row in document.findings))
         summary = f"{counted(len(document.findings), 'finding')} ({severities}; {rules})"
+    if waived := ", ".join(dict.fromkeys(row.rule for row in document.waived)):
+        summary += f"; waived: {waived}"
     users = document.key_scope.listed_by if document.key_scope else [document.user]
     objects = counted_of(document.keys, document.total, "object")
     summary += f". Checked {objects} as {user_names(users)} on {document.replica}"
@@ -419,13 +437,15 @@ def lint_keys(
     on = ""
     if token_count > 1 and not listing.replica.cluster_id:
         on = listing.replica.name
-    return session.show(LINT, lint_document(listing, verdict, on), code=_exit_code(verdict))
+    return session.show(
+        LINT, lint_document(listing, verdict, on), code=_exit_code(verdict), warnings=verdict.waiver_warnings
+    )
 
 
 def _exit_code(verdict: LintResult) -> ExitCode:
     if any(finding.rule.severity is Severity.HIGH for finding in verdict.findings):
         return ExitCode.NO
-    if verdict.unjudged or verdict.gap:
+    if verdict.unjudged or any(judged.gap for judged in verdict.rules):
         return ExitCode.PARTIAL
     return ExitCode.OK
 

@@ -8,7 +8,8 @@ from hsmctl.base.settings.hints import set_token_cluster
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.key.rules.token_scope import UNREADABLE_FIX
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason
+from hsmctl.sync.rules.required_keys import accept_command
 from hsmctl.token.rules.replica import Inventory, Replica
 
 
@@ -34,6 +35,8 @@ class AllKeys:
         if self.scope is None or self.scope.is_enough or self.replica.user:
             return None
         fix = self.scope.fix
+        if users := [other.user for other in self.scope.missing if other.reason is UnlistedReason.NO_PASSWORD]:
+            fix += "; to do without these keys: " + accept_command(users)
         if not self.replica.cluster_id:
             fix = set_token_cluster(self.replica.name)
         elif self.scope.unlisted is None and isinstance(self.reports, Doubt):

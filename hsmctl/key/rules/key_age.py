@@ -1,7 +1,7 @@
 """The age of keys, from this machine's records, and whether they are too old (KY-07).
 
 CloudHSM stores no date for a key. The journal has the date of every key that hsmctl created; for a key that was
-imported or first seen in a check, it only has a minimum age.
+imported or first seen in a check, it only has a minimum age. No key that a cluster generated is older than the cluster.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Any
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
+from hsmctl.base.settings.hints import config_set, settings_of
 from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult
 from hsmctl.key.rules.key_conditions import KeyAge
 from hsmctl.key.rules.lint_rules import Broken, Doubt
@@ -24,16 +25,18 @@ from hsmctl.token.rules.key_pairs import group_pairs
 _SIGNING_PERIOD = timedelta(days=3 * 365)
 _OTHER_PERIOD = timedelta(days=2 * 365)
 """Maximum cryptoperiods (NIST SP 800-57 part 1, 5.3.6): private signature keys, and all other keys."""
+UNKNOWN_AGE = "unknown-age"
+"""The `about` of a waiver that accepts the keys of unknown age, and none that is known to be too old."""
+_ACCEPT_OR_ROTATE = (
+    "to accept keys of unknown age: "
+    + config_set(settings_of("waivers.KY-07", about=UNKNOWN_AGE, reason=Blank("TEXT"), until=Blank("YYYY-MM-DD")))
+    + "; to get a key of known age: "
+    + Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")})
+)
 _UNKNOWN = Doubt(
-    "the key's age is unknown (keys carry no creation date, and this machine has no record)",
-    "to get a key of known age: "
-    + Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}),
+    "the key's age is unknown (keys carry no creation date, and this machine has no record)", _ACCEPT_OR_ROTATE
 )
-_TOO_SHORT = Doubt(
-    "the key's age is unknown (first seen less than one cryptoperiod ago)",
-    "to get a key of known age: "
-    + Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}),
-)
+_TOO_SHORT = Doubt("the key's age is unknown (first seen less than one cryptoperiod ago)", _ACCEPT_OR_ROTATE)
 _SHARED = Doubt(
     "several keys have the same class, id and label",
     Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
@@ -128,19 +131,32 @@ def ages_of(keys: Sequence[Key], origins: KeyOrigins, now: datetime) -> dict[Key
     return ages
 
 
-def age_check(origins: KeyOrigins | Doubt, keys: Sequence[Key], periods: Sequence[Period], now: datetime) -> RuleCheck:
+def has_no_date(doubt: Doubt) -> bool:
+    """Whether a key's age is unknown for lack of a record, and not because something failed."""
+    return doubt in (_UNKNOWN, _TOO_SHORT)
+
+
+def age_check(
+    origins: KeyOrigins | Doubt,
+    keys: Sequence[Key],
+    periods: Sequence[Period],
+    now: datetime,
+    cluster_created: datetime | None,
+) -> RuleCheck:
     """How to check KY-07."""
     identity_counts = Counter(key.identity for key in keys)
 
     def result_of(key: Key) -> RuleCheckResult:
         if isinstance(origins, Doubt):
             return origins
+        longest = _longest(key, periods)
+        if cluster_created and "local" in key.attributes and now - cluster_created <= longest:
+            return None
         origin = origins.get(key.identity)
         if origin is None:
             return _UNKNOWN
         if identity_counts[key.identity] > 1:
             return _SHARED
-        longest = _longest(key, periods)
         age = now - origin.at
         if age > longest:
             at_least = "" if origin.made else "at least "

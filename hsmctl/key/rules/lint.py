@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from fnmatch import fnmatchcase
 from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.findings import Severity
+from hsmctl.base.text_format import some
+from hsmctl.base.waiver import Waiver
 from hsmctl.key.rules.attribute_checks import RULE_CHECKS, RuleCheck, label_check
 from hsmctl.key.rules.key_age import KeyOrigins, Period, age_check
 from hsmctl.key.rules.lint_rules import RULES, Broken, Doubt, Rule, Violation
@@ -48,6 +50,8 @@ class KeyRecords:
 
     now: datetime
     births: KeyOrigins | Doubt = _NOT_ASKED
+    cluster_created: datetime | None = None
+    """When the cluster was created, if it began without keys."""
     reports: Reports | Doubt = _NOT_ASKED
     beyond: Mapping[str, str] = field(default_factory=dict)
     """Rules that do not apply to this token, with the reason."""
@@ -74,10 +78,26 @@ class RuleResult:
     rule: Rule
     keys: int
     """Number of keys that the rule applies to."""
-    broken: int
-    unjudged: int
+    broken: int = 0
+    unjudged: int = 0
+    gap: Doubt | None = None
+    """Which keys were not listed; then the rule is not kept."""
     beyond: str = ""
     """Why the rule does not apply here."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WaivedKeys:
+    """A violation, or a reason why keys could not be checked, that a waiver accepts."""
+
+    rule_id: str
+    says: str
+    names: tuple[str, ...]
+    """The keys, or the user whose keys were not listed."""
+    waiver: Waiver
+
+    def __str__(self) -> str:
+        return f"{some(self.names)}: {self.says}" if self.names else self.says
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,8 +108,9 @@ class LintResult:
     """The most severe first."""
     unjudged: tuple[Unjudged, ...]
     rules: tuple[RuleResult, ...]
-    gap: Doubt | None = None
-    """Which keys were not listed; then no rule is kept."""
+    waived: tuple[WaivedKeys, ...] = ()
+    waiver_warnings: tuple[str, ...] = ()
+    """Which waivers have expired or match nothing."""
     scope: KeyScope | None = None
     """Whose keys were listed; None for a token that is no cluster."""
 
@@ -110,21 +131,30 @@ def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> Lint
         RuleResult(
             rule=RULES[rule],
             keys=key_counts.get(rule, 0),
-            broken=sum(finding.rule.rule_id == rule for finding in findings),
-            unjudged=sum(len(group.keys) for group in unjudged if group.rule.rule_id == rule),
+            gap=None if rule in records.beyond else records.gap,
             beyond=records.beyond.get(rule, ""),
         )
         for rule in RULES
         if rule in wanted.rules
     )
-    return LintResult(findings=findings, unjudged=unjudged, rules=tuple(rules), gap=records.gap, scope=records.scope)
+    counted_rules = tuple(with_counts(judged, findings, unjudged) for judged in rules)
+    return LintResult(findings=findings, unjudged=unjudged, rules=counted_rules, scope=records.scope)
+
+
+def with_counts(judged: RuleResult, findings: Sequence[Violation], unjudged: Sequence[Unjudged]) -> RuleResult:
+    """The result of a rule with its number of violations and of keys that could not be checked."""
+    return replace(
+        judged,
+        broken=sum(finding.rule is judged.rule for finding in findings),
+        unjudged=sum(len(group.keys) for group in unjudged if group.rule is judged.rule),
+    )
 
 
 def _applicable_checks(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> dict[str, RuleCheck]:
     """How to check each rule that applies here."""
     checks = {
         **RULE_CHECKS,
-        "KY-07": age_check(records.births, keys, wanted.periods, records.now),
+        "KY-07": age_check(records.births, keys, wanted.periods, records.now, records.cluster_created),
         "KY-08": label_check(keys, partial(users_of, reports=records.reports, user=records.user)),
         "KY-09": sharing_check(records.reports, wanted.few, wanted.guarded),
     }

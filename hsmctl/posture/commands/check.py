@@ -223,7 +223,7 @@ def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], d
     report = posture_checks(session).check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
     shown = document(report)
     view = replace(VIEW, exports={Format.CSV: _csv, Format.OCSF: ocsf})
-    return session.show(view, shown, region=shown.region, code=shown.exit)
+    return session.show(view, shown, region=shown.region, code=shown.exit, warnings=report.waiver_warnings)
 
 
 def _csv(shown: PostureShown) -> str:

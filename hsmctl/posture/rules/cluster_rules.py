@@ -125,7 +125,7 @@ def _keys_compared(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obse
         if scope.is_enough:
             yield kept(says)
         else:
-            yield unknown(says, scope.missing[0].user if len(scope.missing) == 1 else "", scope.fix)
+            yield unknown(says, scope.only_missing_user, scope.fix)
     elif not _last_check_listed_keys(report, facts):
         fix = Command("sync check", cluster=evidence.cluster_id)
         yield unknown("the keys were not compared, and equal counts do not prove that they are the same", "keys", fix)

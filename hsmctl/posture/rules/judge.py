@@ -10,7 +10,8 @@ from typing import Any
 from hsmctl.base.command import for_cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import Severity
-from hsmctl.base.waiver import Waiver
+from hsmctl.base.waiver import Waiver, unknown_rule_warnings
+from hsmctl.key.rules.key_age import UNKNOWN_AGE
 from hsmctl.posture.rules import (
     alarm_rules,
     backup_rules,
@@ -26,8 +27,16 @@ from hsmctl.posture.rules.account_catalogue import ACCOUNT_RULES
 from hsmctl.posture.rules.cluster_catalogue import CLUSTER_RULES
 from hsmctl.posture.rules.facts import KEY_COVERAGE, AccountFacts, ClusterFacts
 from hsmctl.posture.rules.iam_catalogue import IAM_RULES
-from hsmctl.posture.rules.key_rules import KEY_RULES, of_keys
-from hsmctl.posture.rules.observation import Observation, PostureOutcome, kept, not_applicable, unknown, waived
+from hsmctl.posture.rules.key_rules import KEY_RULES, key_observations
+from hsmctl.posture.rules.observation import (
+    OPEN_OUTCOMES,
+    Observation,
+    PostureOutcome,
+    kept,
+    not_applicable,
+    unknown,
+    with_waiver,
+)
 from hsmctl.posture.rules.rule import PostureRule
 from hsmctl.status.rules.problem import StatusTopic
 
@@ -113,7 +122,7 @@ _CLUSTER: Mapping[str, _Check] = {
     "US-04": _Check("policies", user_rules.second_factor),
     "US-05": _Check("policies", user_rules.locked),
     "US-06": _Check("policies", user_rules.crypto_users),
-    **{rule_id: _Check("keys", partial(of_keys, rule_id)) for rule_id in KEY_RULES},
+    **{rule_id: _Check("keys", partial(key_observations, rule_id)) for rule_id in KEY_RULES},
     "LG-04": _Check("audit_log", log_rules.audit_streams),
     "LG-05": _Check("audit_log", log_rules.audit_kept),
     "LG-06": _Check("alarms", alarm_rules.health_alarm),
@@ -143,14 +152,38 @@ def judge_cluster(
     facts: ClusterFacts, waivers: Sequence[Waiver] = (), only: Sequence[str] = ()
 ) -> tuple[PostureResult, ...]:
     """The results of the rules about a cluster, worst first; `only` names the rules wanted, by default all."""
-    return _judged(_CLUSTER, facts, facts.cluster.cluster_id, waivers, only)
+    return _judge_rules(_CLUSTER, facts, facts.cluster.cluster_id, waivers, only)
 
 
 def judge_account(
     facts: AccountFacts, waivers: Sequence[Waiver] = (), only: Sequence[str] = ()
 ) -> tuple[PostureResult, ...]:
     """The results of the rules about the account, worst first."""
-    return _judged(_ACCOUNT, facts, facts.account, waivers, only)
+    return _judge_rules(_ACCOUNT, facts, facts.account, waivers, only)
+
+
+def waiver_warnings(
+    waivers: Sequence[Waiver],
+    results: Sequence[PostureResult],
+    cluster_names: Mapping[str, str],
+    *,
+    has_all_clusters: bool,
+) -> tuple[str, ...]:
+    """Name the waivers that match nothing; `cluster_names` are by id.
+
+    If only some clusters were checked, the waiver of a rule that passes may be meant for another.
+    """
+    warnings = unknown_rule_warnings(waivers, EVERY_RULE)
+    for waiver in waivers:
+        own_results = [result for result in results if waiver.is_for(result.rule.rule_id)]
+        observations = [observation for result in own_results for observation in result.observations]
+        names = [UNKNOWN_AGE, *(observation.about for observation in observations)]
+        names += [name for result in own_results for name in (result.scope, cluster_names.get(result.scope, ""))]
+        if waiver.covers(names) or any(observation.waiver == waiver.terms for observation in observations):
+            continue
+        if any(has_all_clusters or result.outcome in OPEN_OUTCOMES for result in own_results):
+            warnings.append(waiver.unmatched_warning)
+    return tuple(warnings)
 
 
 def needed_facts(only: Sequence[str]) -> frozenset[str]:
@@ -176,7 +209,7 @@ def worst_first(results: Iterable[PostureResult]) -> tuple[PostureResult, ...]:
     )
 
 
-def _judged(
+def _judge_rules(
     checks: Mapping[str, _Check],
     facts: ClusterFacts | AccountFacts,
     scope: str,
@@ -184,17 +217,18 @@ def _judged(
     only: Sequence[str],
 ) -> tuple[PostureResult, ...]:
     cluster_id = scope if isinstance(facts, ClusterFacts) else None
+    scope_names = [scope, facts.cluster.name] if isinstance(facts, ClusterFacts) else [scope]
     results = []
     for rule_id, check in checks.items():
         if only and rule_id not in only:
             continue
         rule = EVERY_RULE[rule_id]
         seen = tuple(
-            _with_fix(waived(each, rule_id, scope, waivers, facts.at), rule, cluster_id)
-            for each in _observed(check, facts)
+            _with_fix(with_waiver(observation, rule_id, scope_names, waivers, facts.at), rule, cluster_id)
+            for observation in _observed(check, facts)
         )
         order = list(PostureOutcome)
-        ranked = tuple(sorted(seen, key=lambda each: order.index(each.outcome)))
+        ranked = tuple(sorted(seen, key=lambda observation: order.index(observation.outcome)))
         results.append(PostureResult(rule=rule, scope=scope, observations=ranked))
     return worst_first(results)
 

@@ -10,10 +10,10 @@ from hsmctl.base.findings import Severity
 from hsmctl.base.text_format import counted
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.key.rules.lint_rules import RULES, Violation
+from hsmctl.key.rules.lint_waivers import key_name
 from hsmctl.posture.rules.facts import ClusterFacts
-from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, unknown
+from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, unknown
 from hsmctl.posture.rules.rule import PostureRule
-from hsmctl.token.rules.key import text
 
 _NAMED = 5
 KEY_RULES: Mapping[str, PostureRule] = {
@@ -29,32 +29,37 @@ KEY_RULES: Mapping[str, PostureRule] = {
 }
 
 
-def of_keys(rule_id: str, found: LintResult, _: ClusterFacts) -> Iterator[Observation]:
+def key_observations(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[Observation]:
     """What `key lint` found about one rule, one observation for each kind of violation."""
-    result = next(each for each in found.rules if each.rule.rule_id == rule_id)
+    result = next(judged for judged in lint.rules if judged.rule.rule_id == rule_id)
     if result.beyond:
         yield not_applicable(result.beyond)
         return
-    scope = found.scope
+    scope = lint.scope
     has_several_users = scope is not None and len(scope.listed_by) > 1
     alike: dict[tuple[str, str], list[Violation]] = defaultdict(list)
-    for violation in found.findings:
+    for violation in lint.findings:
         if violation.rule.rule_id == rule_id:
             alike[violation.saw, violation.key.owner if has_several_users else ""].append(violation)
     for (saw, owner), violations in alike.items():
-        labels = sorted(text(each.key.identity.label) or each.key.identity.key_id.hex() for each in violations)
+        labels = sorted(key_name(violation.key) for violation in violations)
         names = ", ".join(labels[:_NAMED])
         if len(labels) > _NAMED:
             names += f" and {len(labels) - _NAMED} more"
         if owner:
             names += f" of {owner}"
         yield broken(f"{names}: {saw}", about=labels[0] if len(labels) == 1 else "")
-    for each in found.unjudged:
-        if each.rule.rule_id == rule_id:
-            yield unknown(f"{len(each.keys)} keys could not be checked: {each.doubt.why}", fix=each.doubt.fix)
-    if found.gap:
-        unlisted_users = scope.unlisted_users if scope else ()
-        yield unknown(found.gap.why, about=unlisted_users[0] if len(unlisted_users) == 1 else "", fix=found.gap.fix)
-    elif not alike and not result.unjudged:
+    for group in lint.unjudged:
+        if group.rule.rule_id == rule_id:
+            yield unknown(
+                f"{counted(len(group.keys), 'key')} could not be checked: {group.doubt.why}", fix=group.doubt.fix
+            )
+    waived = [keys for keys in lint.waived if keys.rule_id == rule_id]
+    for keys in waived:
+        about = keys.names[0] if len(keys.names) == 1 else ""
+        yield Observation(outcome=PostureOutcome.WAIVED, says=str(keys), about=about, waiver=keys.waiver.terms)
+    if result.gap:
+        yield unknown(result.gap.why, about=scope.only_missing_user if scope else "", fix=result.gap.fix)
+    elif not (alike or result.unjudged or waived):
         says = f"it applies to {counted(result.keys, 'key')}"
         yield kept(f"{says}. {scope.line}".removesuffix(".") if scope else says)

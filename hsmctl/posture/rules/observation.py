@@ -6,12 +6,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
-from fnmatch import fnmatchcase
 
 from hsmctl.base.evidence import Grade
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
-from hsmctl.base.waiver import Waiver
+from hsmctl.base.waiver import Waiver, longest_waiver
 
 
 class PostureOutcome(StrEnum):
@@ -87,22 +86,16 @@ def or_kept(found: Iterable[Observation], says: str) -> Iterator[Observation]:
     yield from seen or (kept(says),)
 
 
-_OPEN = (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
+OPEN_OUTCOMES = (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)
 
 
-def waived(observation: Observation, rule_id: str, scope: str, waivers: Sequence[Waiver], now: datetime) -> Observation:
-    """The observation as waived, if a waiver that has not ended covers it; an ended one is mentioned."""
-    if observation.outcome not in _OPEN:
+def with_waiver(
+    observation: Observation, rule_id: str, scope_names: Sequence[str], waivers: Sequence[Waiver], now: datetime
+) -> Observation:
+    """The observation as waived, if a waiver that has not expired covers it; an expired one is mentioned."""
+    waiver = longest_waiver(waivers, rule_id, (observation.about, *scope_names))
+    if waiver is None or observation.outcome not in OPEN_OUTCOMES:
         return observation
-    for waiver in waivers:
-        if waiver.rule != rule_id or not _covers(waiver, observation, scope):
-            continue
-        told = f"{waiver.reason}, until {waiver.until:%Y-%m-%d}"
-        if now.date() <= waiver.until:
-            return replace(observation, outcome=PostureOutcome.WAIVED, waiver=told)
-        return replace(observation, says=f"{observation.says}; its waiver expired on {waiver.until:%Y-%m-%d}")
-    return observation
-
-
-def _covers(waiver: Waiver, observation: Observation, scope: str) -> bool:
-    return any(fnmatchcase(name, waiver.about) for name in (observation.about, scope) if name or waiver.about == "*")
+    if now.date() <= waiver.until:
+        return replace(observation, outcome=PostureOutcome.WAIVED, waiver=waiver.terms)
+    return replace(observation, says=f"{observation.says}; its waiver expired on {waiver.until:%Y-%m-%d}")

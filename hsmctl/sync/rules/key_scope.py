@@ -98,6 +98,11 @@ class KeyScope:
         return tuple(other for other in self.unlisted or () if not other.accepted)
 
     @property
+    def only_missing_user(self) -> str:
+        """The name by which a waiver accepts the `missing` keys; empty unless they are those of one user."""
+        return self.missing[0].user if len(self.missing) == 1 else ""
+
+    @property
     def is_enough(self) -> bool:
         """Whether a check or an audit may pass with this listing. The guard of a change asks for `complete`."""
         return self.complete or (self.unlisted is not None and not self.missing)

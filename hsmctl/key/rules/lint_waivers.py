@@ -1,0 +1,71 @@
+"""Takes what the context's waivers accept out of the result of the rules for keys."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import date
+
+from hsmctl.base.waiver import Waiver, longest_waiver, unknown_rule_warnings
+from hsmctl.key.rules.key_age import UNKNOWN_AGE, has_no_date
+from hsmctl.key.rules.lint import LintResult, WaivedKeys, with_counts
+from hsmctl.key.rules.lint_rules import RULES
+from hsmctl.token.rules.key import Key, text
+
+
+def key_name(key: Key) -> str:
+    """What a waiver and a finding of the posture check call a key."""
+    return text(key.identity.label) or key.identity.key_id.hex()
+
+
+def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str], today: date) -> LintResult:
+    """The result with the accepted findings under `waived`; `place_names` are those of the cluster or token."""
+    if not waivers:
+        return result
+    names_by_finding: dict[tuple[str, str, Waiver], list[str]] = defaultdict(list)
+    expired: dict[Waiver, None] = {}
+
+    def waive(rule_id: str, says: str, name: str, kind: str = "") -> bool:
+        waiver = longest_waiver(waivers, rule_id, (name, kind, *place_names))
+        if waiver is None:
+            return False
+        if waiver.until < today:
+            expired[waiver] = None
+            return False
+        names_by_finding[rule_id, says, waiver].append(name)
+        return True
+
+    findings = [
+        finding for finding in result.findings if not waive(finding.rule.rule_id, finding.saw, key_name(finding.key))
+    ]
+    unjudged = []
+    for group in result.unjudged:
+        kind = UNKNOWN_AGE if has_no_date(group.doubt) else ""
+        keys = tuple(key for key in group.keys if not waive(group.rule.rule_id, group.doubt.why, key_name(key), kind))
+        if keys:
+            unjudged.append(replace(group, keys=keys))
+    missing_user = result.scope.only_missing_user if result.scope else ""
+    rules = []
+    for judged in result.rules:
+        gap = judged.gap
+        if gap and waive(judged.rule.rule_id, gap.why, missing_user):
+            gap = None
+        rules.append(with_counts(replace(judged, gap=gap), findings, unjudged))
+    waived = tuple(
+        WaivedKeys(rule_id=rule_id, says=says, waiver=waiver, names=tuple(sorted(filter(None, names))))
+        for (rule_id, says, waiver), names in names_by_finding.items()
+    )
+    result = replace(result, findings=tuple(findings), unjudged=tuple(unjudged), rules=tuple(rules), waived=waived)
+    warnings = [f"the waiver of {waiver.rule} expired on {waiver.until:%Y-%m-%d}" for waiver in expired]
+    warnings += _idle_warnings(result, [waiver for waiver in waivers if waiver not in expired], place_names)
+    return replace(result, waiver_warnings=tuple(warnings))
+
+
+def _idle_warnings(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str]) -> list[str]:
+    """Name the waivers that match nothing. One of a rule that passes here may be meant for another cluster."""
+    warnings = unknown_rule_warnings((waiver for waiver in waivers if waiver.rule.upper().startswith("KY")), RULES)
+    open_rules = [judged.rule.rule_id for judged in result.rules if judged.broken or judged.unjudged or judged.gap]
+    known_names = [UNKNOWN_AGE, *place_names, *(name for group in result.waived for name in group.names)]
+    idle = (waiver for waiver in waivers if any(map(waiver.is_for, open_rules)) and not waiver.covers(known_names))
+    return warnings + [waiver.unmatched_warning for waiver in idle]
