@@ -216,6 +216,17 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
     return Unreachable(f"{action} failed", f"{code} after {tries}: {why}", hint)
 
 
+def is_refused_as_sent(error: HsmctlError) -> bool:
+    """Whether CloudHSM has refused the request itself, and not for a permission, a quota or a passing failure."""
+    answer = getattr(error.__cause__, "response", None) or {}
+    code = answer.get("Error", {}).get("Code", "")
+    if any(word in f"{code} {error.why}".lower() for word in ("limit", "quota")):
+        return False
+    if isinstance(error, Unreachable) and code:
+        return not _may_pass(code, answer["ResponseMetadata"]["HTTPStatusCode"])
+    return isinstance(error, CloudHsmRefusal)
+
+
 def _clock_differs(error: ClientError) -> bool:
     """Whether the date of an answer shows that AWS would refuse this machine's time."""
     from email.utils import parsedate_to_datetime  # slow to import

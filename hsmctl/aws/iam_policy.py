@@ -181,7 +181,7 @@ def _viewer(scope: PolicyScope) -> tuple[Statement, ...]:
         Statement(
             sid="CloudHsmSharing", actions=("cloudhsm:GetResourcePolicy",), resources=(scope.arn("backup", "*"),)
         ),
-        Statement(sid="NetworkRead", actions=_NETWORK),
+        Statement(sid="NetworkRead", actions=(*_NETWORK, "ec2:DescribeVpcEndpointServices")),
         Statement(sid="KmsRead", actions=READ),
         Statement(sid="HealthRead", actions=("cloudwatch:GetMetricData",)),
         Statement(

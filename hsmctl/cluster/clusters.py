@@ -37,7 +37,9 @@ from hsmctl.cluster.rules.cluster_steps import (
 from hsmctl.cluster.rules.creation_checks import RETENTION_DAYS, check_options, quota_check, subnet_checks, zones_check
 from hsmctl.cluster.rules.hsm_steps import check_created
 from hsmctl.cluster.rules.safety_checks import MIGRATION_LIMIT, existing_hsms, has_keys, supports_type
+from hsmctl.cluster.rules.zone_doubts import unlisted_reason
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 from hsmctl.password.history import ReplacedPasswords
 
@@ -109,15 +111,18 @@ class Clusters(Service):
         if backup is not None:
             _check_restorable(backup, wanted)
         subnets = self.use(AwsClusterPlacement).subnets(wanted.subnets)
+        unlisted_zones = self.use(HsmZones).unlisted(subnet.zone for subnet in subnets)
         preconditions = (
             *subnet_checks(wanted.subnets, subnets, wanted.network_type),
-            zones_check(subnets).waived_by(waivers.get(SafetyCheck.ZONES, "")),
+            zones_check(subnets, unlisted_zones).waived_by(waivers.get(SafetyCheck.ZONES, "")),
             quota_check(
                 sum(cluster.state is not ClusterState.DELETED for cluster in self.account.described()),
                 self.use(AwsClusterPlacement).quota(),
             ),
         )
         plan = self.plan_create_unchecked(wanted, preconditions)
+        zone_warnings = (f"{unlisted_reason(zone)}, so that AZ can probably get no HSM" for zone in unlisted_zones)
+        plan = replace(plan, warnings=(*zone_warnings, *plan.warnings))
         if backup is None:
             return plan
         password_warnings = self.use(ReplacedPasswords).of_backup(backup)

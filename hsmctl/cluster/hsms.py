@@ -11,7 +11,7 @@ from typing import TypeVar
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each as in_parallel
 from hsmctl.base.polling import Wait, until
@@ -46,6 +46,7 @@ from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 
 T = TypeVar("T")
@@ -75,7 +76,9 @@ class Hsms(Service):
         """
         check_may_add(cluster, zones)
         title = f"add {counted(len(zones), 'HSM')} to {cluster.cluster_id}"
-        return self._plan(title, cluster, self._addition_steps(cluster, zones, waivers), joining=len(zones))
+        steps = self._addition_steps(cluster, zones, waivers)
+        warnings = tuple(self.use(HsmZones).doubts(cluster).warnings(zones))
+        return self._plan(title, cluster, steps, joining=len(zones), warnings=warnings)
 
     def plan_remove(self, cluster: Cluster, names: Sequence[str], waivers: Waivers) -> Plan:
         """Delete these HSMs, given by id or IP address, one after the other.
@@ -119,6 +122,7 @@ class Hsms(Service):
         if change.add:
             check_may_add(cluster, change.add)
             steps = self._addition_steps(cluster, change.add, waivers)
+            warnings += self.use(HsmZones).doubts(cluster).warnings(change.add)
         if change.add and change.remove:
             steps = (*steps, compare_counts_step(cluster))
         joining = Counter(change.add)
@@ -274,19 +278,28 @@ class Hsms(Service):
 
     def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
         creation = HsmCreation.of(step.inputs)
-        hsms = self._in_zone(creation.zone, results)
+        cluster = self.account.cluster(results["cluster_id"])
+        hsms = existing_hsms(cluster, creation.zone)
         if len(hsms) >= creation.wanted:
             yield f"{creation.zone} has {len(hsms)} HSMs already"
             return {}
+        try:
+            hsm = yield from self._request_hsm(cluster.cluster_id, creation)
+        except HsmctlError as error:
+            if not creation.address:
+                self.use(HsmZones).check_refusal(error, cluster, creation.zone)
+            raise
+        return {creation.name: hsm.hsm_id}
+
+    def _request_hsm(self, cluster_id: str, creation: HsmCreation) -> Wait[Hsm]:
         yield "calling CreateHsm"
         try:
-            hsm = self.plane.create_hsm(results["cluster_id"], creation.zone, creation.address or creation.old_address)
+            return self.plane.create_hsm(cluster_id, creation.zone, creation.address or creation.old_address)
         except CloudHsmRefusal as refusal:
             if not creation.old_address:
                 raise
             yield f"AWS refused {creation.old_address} ({refusal.why}); requesting any free address"
-            hsm = self.plane.create_hsm(results["cluster_id"], creation.zone)
-        return {creation.name: hsm.hsm_id}
+        return self.plane.create_hsm(cluster_id, creation.zone)
 
     def _created(self, step: Step, results: StepResults) -> StepResults | None:
         """Done if the zone has the wanted number of HSMs: CreateHsm worked although its answer was lost."""
@@ -471,6 +484,7 @@ def wanted_counts(
     per_zone: int | None,
     preferred: Collection[str] = (),
     blocked: Mapping[str, int] | None = None,
+    avoided: Collection[str] = (),
 ) -> Mapping[str, int]:
     """The counts by zone for the options `--to` or `--per-az`.
 
@@ -481,7 +495,7 @@ def wanted_counts(
         raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
     if per_zone is not None:
         return dict.fromkeys(cluster.subnets, per_zone)
-    return balanced_counts(cluster, total or 0, preferred, blocked)
+    return balanced_counts(cluster, total or 0, preferred, blocked, avoided)
 
 
 def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:

@@ -36,6 +36,7 @@ from hsmctl.cluster.rules.initialization import expiry_warnings
 from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.safety_checks import Waivers
+from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role, check_name
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
@@ -183,6 +184,8 @@ class ClusterUp(Service):
             proofs += self._host_proofs(cluster, hosts, target, steps, anchor)
             proofs += self._password_proofs(cluster, request)
             proofs += self._quota_proofs(added_hsms, request.hsms)
+        if cluster.cluster_id:  # the plan that creates a cluster has warned of its zones
+            proofs += Proofs(warnings=tuple(self.use(HsmZones).doubts(cluster).warnings(new_zones(steps))))
         bought_hsms = sum(step.action == ClusterAction.CREATE_HSM for step in steps)
         if bought_hsms < added_hsms:
             later_hsms = counted(added_hsms - bought_hsms, "more HSM")
@@ -257,6 +260,7 @@ class ClusterUp(Service):
             client_is_ready=hosts.main.is_configured and not lacks_ca_file,
             other_clients=tuple(self._client_inputs(cluster, request, host, anchor) for host in other_hosts),
             old_addresses=self.use(Hsms).old_addresses(cluster) if cluster.cluster_id else {},
+            avoided_zones=self.use(HsmZones).doubts(cluster).avoided,
             peers=peers,
             ending=Ending(
                 request=request.digest,

@@ -41,6 +41,7 @@ from hsmctl.cluster.rules.initialization import (
     verify_uses,
 )
 from hsmctl.cluster.rules.scale import emptiest_zones
+from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
@@ -185,7 +186,8 @@ class Initializations(Service):
         first_hsm_steps: tuple[Step, ...] = ()
         if not cluster.hsms:
             self.check_may_sign(cluster, choice, identity, anchor)
-            first_hsm_steps = (*check_ca_steps(choice), *add_steps(cluster, emptiest_zones(cluster, 1)))
+            zones = emptiest_zones(cluster, 1, avoided=self.use(HsmZones).doubts(cluster).avoided)
+            first_hsm_steps = (*check_ca_steps(choice), *add_steps(cluster, zones))
         steps = (
             *first_hsm_steps,
             fetch_step(),

@@ -46,6 +46,7 @@ from hsmctl.lab.faults.process import CloudFaults, ProcessFaults, ReplicationFau
 from hsmctl.lab.faults.service import ServiceFaults
 from hsmctl.lab.faults.subnet import SubnetFaults
 from hsmctl.lab.faults.user import UserFaults
+from hsmctl.lab.faults.zone import ZonedService
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.folder_owner import AlreadyLocked, end_owner, lock_file, still_owned
 from hsmctl.lab.history import History, LabClock
@@ -155,8 +156,9 @@ class _Parts:
         changes.on_change = self.network.update_hsms
         self.network.apply_changes = changes.apply
         subnet = SubnetFaults(active, configuration.subnets[max(configuration.subnets)])
+        cloudhsm = ZonedService(TamperedService(self.service, active), active, self.rest)
         router = create_router(
-            TamperedService(self.service, active),
+            cloudhsm,
             self.rest,
             vpc.account_id,
             configuration.access_key_id,
@@ -164,6 +166,7 @@ class _Parts:
             {
                 **group_rules.gaps(),
                 **changes.gaps(),
+                ("ec2", "DescribeVpcEndpointServices"): cloudhsm.describe_endpoint_services,
                 ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest, effects.backdated_faults),
                 **network_gaps(
                     lambda: subnet.shown_in(self.network.document()),

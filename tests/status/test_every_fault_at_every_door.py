@@ -65,6 +65,8 @@ cloud-throttled      3 3 3 3 3
 cloud-failing        3 3 3 3 3
 cloud-slow           0 0 0 0 0
 region-down          3 3 3 3 3
+region-denied        4 4 4 4 4
+zone-unsupported     0 0 0 0 0
 kms-denied           6 6 0 0 0  KMS stores
 kms-failing          0 0 0 0 0
 kms-time-up          0 0 0 0 0
@@ -234,7 +236,7 @@ def _shown_elsewhere(world: FaultyWorld, code: int, names: set[str], file: Path)
     """Nagios and metrics agree with the exit code of `status`, and name the same things."""
     nagios = ask(world, "status", "-o", "nagios")
     assert (nagios.code == 0) == (code == 0)
-    assert ask(world, "metrics", "write", str(file)).code == (3 if code == 3 else 0)
+    assert ask(world, "metrics", "write", str(file)).code == (3 if code in (3, 4) else 0)
     if code == 3:
         assert "hsmctl_place_read" in file.read_text()
         return

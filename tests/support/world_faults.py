@@ -232,6 +232,8 @@ FAULTS: dict[str, Fault] = {
     "cloud-failing": _cloud(THROTTLED),
     "cloud-slow": _nothing,
     "region-down": _cloud(THROTTLED),
+    "region-denied": _cloud(Denied("cloudhsm:DescribeClusters denied", "by a service control policy")),
+    "zone-unsupported": _nothing,
     "kms-denied": _kms,
     "kms-failing": _nothing,
     "kms-time-up": _nothing,

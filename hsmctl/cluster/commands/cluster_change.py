@@ -21,6 +21,7 @@ from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, MODES, NETWORK_TYPES
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.cluster.safety_checks import Waivers
+from hsmctl.cluster.zones import HsmZones
 
 _CLUSTER_STATES = tuple(state.value for state in ClusterState)
 _CREATION_OPTIONS = (
@@ -240,8 +241,11 @@ def scale(
     def plan() -> Plan:
         selected = session.connection.account.only(cluster)
         hsms = session.connection.use(Hsms)
+        zones = session.connection.use(HsmZones)
+        zones.read_ahead()
         blocked = session.blocked_zones(session.connection, selected) if total else {}
-        wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked)
+        avoided = zones.doubts(selected).avoided
+        wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked, avoided)
         return session.with_guards(session.connection, hsms.plan_scale(selected, wanted, waivers), waivers)
 
     return run_change(session, options, plan)

@@ -22,6 +22,7 @@ from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.hsm_steps import catch_up_step, compare_counts_step, find_hsm
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+from hsmctl.cluster.zones import HsmZones
 
 _ALLOW_UNEQUAL = "--allow-unequal"
 
@@ -73,10 +74,12 @@ def add_hsms(
         connection = session.connection
         selected = connection.account.only(cluster)
         hsms = connection.use(Hsms)
+        connection.use(HsmZones).read_ahead()
         new_zones = zones
         if not zones:
             blocked = session.blocked_zones(connection, selected)
-            new_zones = emptiest_zones(selected, count or 1, hsms.old_addresses(selected), blocked)
+            avoided = connection.use(HsmZones).doubts(selected).avoided
+            new_zones = emptiest_zones(selected, count or 1, hsms.old_addresses(selected), blocked, avoided)
         return session.with_guards(connection, hsms.plan_add(selected, new_zones, waivers), waivers)
 
     return run_change(session, options, plan, reads_ahead=True)

@@ -1,4 +1,4 @@
-"""Reads subnets from EC2 and quotas from Service Quotas."""
+"""Reads subnets and zones from EC2 and quotas from Service Quotas."""
 
 from __future__ import annotations
 
@@ -31,6 +31,18 @@ class AwsClusterPlacement(Service):
         with translated("ec2:DescribeSubnets"):
             subnets = rows(self.aws.client("ec2").describe_subnets, "Subnets", Filters=filters)
         return tuple(_subnet(subnet) for subnet in subnets)
+
+    def hsm_zones(self) -> frozenset[str]:
+        """The zones of CloudHSM's VPC endpoint service, in which AWS's samples place HSMs; none if EC2 does not say."""
+        try:
+            with translated("ec2:DescribeVpcEndpointServices"):
+                name = f"com.amazonaws.{self.plane.region}.cloudhsmv2"
+                services = rows(
+                    self.aws.client("ec2").describe_vpc_endpoint_services, "ServiceDetails", ServiceNames=[name]
+                )
+        except HsmctlError:
+            return frozenset()
+        return frozenset(zone for service in services for zone in service.get("AvailabilityZones", ()))
 
     def quota(self, region: str | None = None) -> Quota:
         """The account's quota of clusters in this region; the documented default if Service Quotas gives none."""

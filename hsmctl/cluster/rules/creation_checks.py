@@ -139,14 +139,14 @@ def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota) -> Preconditi
     )
 
 
-def zones_check(subnets: Sequence[ClusterSubnet]) -> Precondition:
-    """The subnets are in two zones: subnets cannot be added to a cluster later."""
+def zones_check(subnets: Sequence[ClusterSubnet], unlisted_zones: Sequence[str] = ()) -> Precondition:
+    """The subnets are in two zones with CloudHSM: subnets cannot be added to a cluster later."""
     zones = sorted({subnet.zone for subnet in subnets})
     return Precondition(
         what="the subnets span at least 2 AZs",
-        problem="the subnets cover only one AZ",
-        holds=len(zones) >= 2,
-        why=", ".join(zones),
+        problem="fewer than 2 of the AZs have CloudHSM" if unlisted_zones else "the subnets cover only one AZ",
+        holds=len(zones) - len(unlisted_zones) >= 2,
+        why=", ".join(f"{zone} (not listed for CloudHSM)" if zone in unlisted_zones else zone for zone in zones),
         fix=OptionAdvice("add a --subnet", in_window="in the form, add a subnet")
         + " in another AZ (subnets cannot be added later), or "
         + waive("--allow-single-az"),

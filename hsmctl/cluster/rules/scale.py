@@ -26,14 +26,19 @@ class ScaleChange:
 
 
 def emptiest_zones(
-    cluster: Cluster, count: int, preferred: Collection[str] = (), blocked: Mapping[str, int] | None = None
+    cluster: Cluster,
+    count: int,
+    preferred: Collection[str] = (),
+    blocked: Mapping[str, int] | None = None,
+    avoided: Collection[str] = (),
 ) -> tuple[str, ...]:
     """The zones for `count` more HSMs that keep the zones balanced, the emptiest first, then the `preferred`.
 
-    `blocked` counts by zone the clients that cannot reach it; only the zones that most clients reach are used.
+    `blocked` counts by zone the clients that cannot reach it; only the zones that most clients reach are used. The
+    `avoided` get none.
     """
     blocked_clients = Counter(blocked)
-    counts = hsm_counts(cluster)
+    counts = {zone: present for zone, present in hsm_counts(cluster).items() if zone not in avoided}
     zones = []
     if not counts:
         return ()
@@ -50,11 +55,16 @@ def hsm_counts(cluster: Cluster) -> dict[str, int]:
 
 
 def balanced_counts(
-    cluster: Cluster, total: int, preferred: Collection[str] = (), blocked: Mapping[str, int] | None = None
+    cluster: Cluster,
+    total: int,
+    preferred: Collection[str] = (),
+    blocked: Mapping[str, int] | None = None,
+    avoided: Collection[str] = (),
 ) -> dict[str, int]:
     """By zone, how many of `total` HSMs it should have: balanced, and with as few changes as possible.
 
-    Among equal zones, those with the fewest `blocked` clients get an HSM first, then the `preferred`.
+    Among equal zones, those with the fewest `blocked` clients get an HSM first, then the `preferred`. The `avoided`
+    get no more than they have.
 
     Raises:
         Conflict: the cluster has no subnets.
@@ -66,16 +76,17 @@ def balanced_counts(
             "an HSM needs a subnet",
             Command("cluster show", cluster=SAME_CLUSTER),
         )
-    per_zone, remainder = divmod(total, len(counts))
     active_counts = Counter(hsm.zone for hsm in cluster.active_hsms)
     blocked_clients = Counter(blocked)
     fullest = sorted(
         counts,
         key=lambda zone: (-counts[zone], -active_counts[zone], blocked_clients[zone], zone not in preferred, zone),
     )
-    balanced = dict.fromkeys(counts, per_zone)
-    for zone in fullest[:remainder]:
-        balanced[zone] += 1
+    usable_counts = Counter(hsm.zone for hsm in existing_hsms(cluster) if not hsm.creation_failed)
+    balanced = dict.fromkeys(counts, 0)
+    for _ in range(total):
+        with_room = [zone for zone in fullest if zone not in avoided or balanced[zone] < usable_counts[zone]]
+        balanced[min(with_room, key=lambda zone: balanced[zone])] += 1
     return balanced
 
 

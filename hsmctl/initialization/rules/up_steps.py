@@ -121,6 +121,7 @@ class UpTarget:
     """The other hosts that need the cluster's addresses or its CA."""
     old_addresses: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """By zone, the addresses from before the cluster was parked, which new HSMs ask for."""
+    avoided_zones: tuple[str, ...] = ()
     peers: tuple[str, ...] = ()
     """The prefixes and security groups to allow in the cluster's security group."""
     ending: Ending = field(default_factory=Ending)
@@ -193,7 +194,7 @@ def _new_hsm_steps(cluster: Cluster, target: UpTarget) -> list[tuple[Step, Step]
     """For each HSM that is missing, the step that creates it and the one that waits for it."""
     hsm_count = len(existing_hsms(cluster))
     counts = Counter(hsm_counts(cluster))
-    zones = emptiest_zones(cluster, max(0, target.hsms - hsm_count), target.old_addresses)
+    zones = emptiest_zones(cluster, max(0, target.hsms - hsm_count), target.old_addresses, avoided=target.avoided_zones)
     creations = []
     waits = []
     for number, zone in enumerate(zones, hsm_count):

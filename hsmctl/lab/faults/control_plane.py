@@ -30,7 +30,7 @@ class AwsFaults:
     """Applies the active faults to each AWS request."""
 
     def __init__(self, active: ActiveFaults, home: str, sleep: Callable[[float], None] = time.sleep) -> None:
-        """`home` is the region that is down if a fault names none."""
+        """`home` is the region that is down or denied if a fault names none."""
         self._active = active
         self._home = home
         self._sleep = sleep
@@ -46,8 +46,10 @@ class AwsFaults:
                 case "cloud-failing":
                     raise AwsError("InternalFailure", f"{operation} failed: an internal error has occurred.", 500)
                 case name if _DENIED.get(name) == service:
-                    said = f"User is not authorized to perform: {operation} because no policy allows it"
-                    raise AwsError("AccessDenied" if service in _XML_SERVICES else "AccessDeniedException", said, 400)
+                    raise _denial(service, f"{operation} because no policy allows it")
+                case "region-denied" if region == (fault.region or self._home):
+                    if service not in ("iam", "sts") and operation != "DescribeRegions":  # as Control Tower exempts
+                        raise _denial(service, f"{operation} with an explicit deny in a service control policy")
                 case "s3-down" if service == "s3":
                     raise AwsError("ServiceUnavailable", "Service is unable to handle request.", 503)
                 case "region-down" if region == (fault.region or self._home):
@@ -76,6 +78,13 @@ class TamperedService:
         if call.operation in ("CreateCluster", "CreateHsm"):
             self._sleep(sum(fault.seconds or 0 for fault in self._active.of("create-late")))
         return replace(given, body=body)
+
+
+def _denial(service: str, what: str) -> AwsError:
+    code = "AccessDenied" if service in _XML_SERVICES else "AccessDeniedException"
+    if service == "ec2":
+        code = "UnauthorizedOperation"
+    return AwsError(code, f"User is not authorized to perform: {what}", 400)
 
 
 def _throttled(service: str, operation: str) -> AwsError:

@@ -122,6 +122,8 @@ _KINDS = (
     FaultKind("cloud-slow", _CLOUD, (Parameter.SECONDS,), "AWS answers every call with a delay.", 5),
     FaultKind("create-late", _CLOUD, (Parameter.SECONDS,), "AWS creates clusters and HSMs, but answers late.", 90),
     FaultKind("region-down", _CLOUD, (Parameter.REGION,), "All AWS services of a region are unavailable."),
+    FaultKind("region-denied", _CLOUD, (Parameter.REGION,), "A service control policy forbids a region."),
+    FaultKind("zone-unsupported", _CLOUD, (), "The second AZ has no CloudHSM: new HSMs are refused there."),
     FaultKind("s3-down", _CLOUD, (), "S3 is unavailable, and with it the shared state of a team."),
     FaultKind("kms-denied", _CLOUD, (), "IAM denies every call to KMS."),
     FaultKind("kms-failing", _CLOUD, (), "KMS has an internal error when it connects a key store."),

@@ -118,6 +118,11 @@ class FakeGrounds:
     )
     most: int = 4
     documented: bool = True
+    zones: frozenset[str] = frozenset()
+    """Those that AWS lists for CloudHSM; by default it gives no list."""
+
+    def hsm_zones(self) -> frozenset[str]:
+        return self.zones
 
     def subnets(self, ids: Sequence[str]) -> tuple[ClusterSubnet, ...]:
         return tuple(subnet for subnet in self.known if subnet.subnet_id in ids)

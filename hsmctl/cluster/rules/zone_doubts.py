@@ -1,0 +1,71 @@
+"""The zones of a cluster in which AWS will probably create no HSM.
+
+Some zones have no CloudHSM (user guide, regions). AWS accepts a subnet there and refuses only the HSM; the code and the
+text of that refusal are UNCONFIRMED.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.change.rules.operation import Operation, StepState
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import HsmCreation
+
+_REMEMBERED = timedelta(days=1)
+"""A refusal can have a cause that passes, so its zone is chosen again after this time."""
+
+
+@dataclass(frozen=True, slots=True)
+class ZoneDoubts:
+    """Why each of a cluster's doubtful zones may get no HSM; the one that failed last comes last."""
+
+    cluster: Cluster
+    reasons: Mapping[str, str]
+
+    @property
+    def avoided(self) -> tuple[str, ...]:
+        """The zones that hsmctl does not choose. If all are doubtful, they take turns."""
+        zones = tuple(self.reasons)
+        return zones[1:] if len(zones) == len(self.cluster.subnets) else zones
+
+    def warnings(self, new_zones: Collection[str]) -> Iterator[str]:
+        """What a plan says that creates HSMs in these zones."""
+        for zone, reason in self.reasons.items():
+            if zone in new_zones:
+                yield f"{reason}, so it may refuse the new HSM there"
+            elif new_zones:
+                yield f"{reason}, so that AZ gets no new HSM"
+
+
+def unlisted_reason(zone: str) -> str:
+    """What is said of a zone in which CloudHSM has no VPC endpoint."""
+    return f"AWS does not list CloudHSM in {zone}"
+
+
+def zone_doubts(
+    cluster: Cluster, unlisted: Iterable[str], operations: Iterable[Operation], now: datetime
+) -> ZoneDoubts:
+    """Judge by AWS's list of zones, which is only an indication, and by the cluster's recent operations."""
+    working_zones = {hsm.zone for hsm in cluster.hsms if not hsm.creation_failed}
+    reasons = {zone: unlisted_reason(zone) for zone in unlisted if zone not in working_zones}
+    for operation in operations:
+        if operation.target != cluster.cluster_id or now - (operation.updated_at or now) > _REMEMBERED:
+            continue
+        for record in operation.steps:
+            if record.step.action not in (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM):
+                continue
+            zone = HsmCreation.of(record.step.inputs).zone
+            has_closed_operation = bool(record.error) and record.error == operation.reason
+            if record.state is StepState.DONE and record.found:
+                reasons.pop(zone, None)
+            elif has_closed_operation and record.step.action == ClusterAction.CREATE_HSM:
+                reasons.pop(zone, None)
+                reasons[zone] = f"AWS recently refused an HSM in {zone}"
+            # An HSM that was accepted and then failed is too little evidence to give up the second zone.
+            elif has_closed_operation and zone not in working_zones and len(cluster.subnets) > 2:
+                reasons[zone] = f"AWS recently failed to create an HSM in {zone}"
+    return ZoneDoubts(cluster, reasons)

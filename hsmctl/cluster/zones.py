@@ -1,0 +1,67 @@
+"""Finds out where AWS creates no HSM, before a plan and after a refusal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
+from hsmctl.aws.errors import is_refused_as_sent
+from hsmctl.base.command import Command
+from hsmctl.base.errors import HsmctlError
+from hsmctl.change.rules.operation import OperationFailed
+from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.cluster.rules.scale import emptiest_zones
+from hsmctl.cluster.rules.zone_doubts import ZoneDoubts, zone_doubts
+from hsmctl.connection import Service
+
+_LISTED_ZONES = "zones with CloudHSM"
+
+
+class HsmZones(Service):
+    """Keeps plans from asking for an HSM in the same zone for ever."""
+
+    def read_ahead(self) -> None:
+        """Start to read AWS's list of zones."""
+        self.account.ahead(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
+
+    def unlisted(self, zones: Iterable[str]) -> list[str]:
+        """Those of the zones for which AWS does not list CloudHSM; none if it gives no list."""
+        listed_zones = self.account.once(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
+        return sorted(set(zones) - listed_zones) if listed_zones else []
+
+    def doubts(self, cluster: Cluster) -> ZoneDoubts:
+        """The zones of an existing or planned cluster that will probably get no HSM."""
+        return zone_doubts(cluster, self.unlisted(cluster.subnets), self.connection.operations.all(), self.clock.now())
+
+    def check_refusal(self, error: HsmctlError, before: Cluster, zone: str) -> None:
+        """Close the operation if the zone may be why CreateHsm was refused, because resuming asks for it again.
+
+        `before` is the cluster as it was read before the request.
+
+        Raises:
+            OperationFailed: it may be, and the cluster has another zone.
+        """
+        if not is_refused_as_sent(error) or not _accepts_hsm(before):
+            return
+        cluster_id = before.cluster_id
+        cluster = self.account.cluster(cluster_id)
+        has_cloudhsm = bool(existing_hsms(cluster, zone))
+        if len(cluster.subnets) < 2 or not _accepts_hsm(cluster) or (has_cloudhsm and zone not in error.why):
+            return
+        doubts = self.doubts(cluster)
+        reasons = {name: reason for name, reason in doubts.reasons.items() if name != zone} | {zone: error.why}
+        (other_zone,) = emptiest_zones(cluster, 1, avoided=ZoneDoubts(cluster, reasons).avoided)
+        fix = (
+            "that AZ may have no CloudHSM; cluster up and scale use the others when you run them again. For one HSM: "
+            + Command("hsm add", cluster=cluster_id, options={"--zone": other_zone})
+        )
+        raise OperationFailed(f"cloudhsm:CreateHsm refused in {zone}", error.why, fix) from error
+
+
+def _accepts_hsm(cluster: Cluster) -> bool:
+    """Whether nothing in the cluster's state explains a refusal."""
+    if cluster.state is ClusterState.UNINITIALIZED:
+        return not cluster.hsms
+    is_changing = any(hsm.state in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS) for hsm in cluster.hsms)
+    return cluster.state is ClusterState.ACTIVE and not is_changing
