@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.state.other_contexts import OtherContexts
 
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
 
 if TYPE_CHECKING:
     from hsmctl.screens.app import HsmctlApp
@@ -40,7 +40,7 @@ def run(
     from hsmctl.screens.signals import drop_pending_output
     from hsmctl.screens.widgets.password_window import password_asker
 
-    first_screen = named_screen(words)
+    first_screen = named_screen(words, lambda name: bool(contexts or regions) or _may_be_cluster(command, name))
     opened = _opened(command, contexts, regions)
     app = _app(
         opened,
@@ -60,7 +60,16 @@ def run(
     return _exit_code(app.return_code or 0)
 
 
-def named_screen(words: Sequence[str]) -> tuple[str, str] | None:
+def _may_be_cluster(command: Session, name: str) -> bool:
+    """Whether a word can name a cluster. If AWS does not answer, the UI opens and says why."""
+    try:
+        command.cluster_id(name)
+    except HsmctlError as error:
+        return not isinstance(error, Conflict | UsageError)
+    return True
+
+
+def named_screen(words: Sequence[str], is_cluster: Callable[[str], bool] = lambda _: False) -> tuple[str, str] | None:
     """Return the screen that the words name, and what it is to show; None without words.
 
     Raises:
@@ -73,10 +82,11 @@ def named_screen(words: Sequence[str]) -> tuple[str, str] | None:
 
     name, *rest = words
     screen = find_command(name, NOUNS)
-    if screen is None and name.startswith("cluster-") and not rest:  # as an alarm names it
+    if screen is None and not rest and (name.startswith("cluster-") or is_cluster(name)):
         return "overview", name
     if screen is None:
-        raise UsageError(f"screen {name}", "it does not exist", f"use one of {', '.join(noun.name for noun in NOUNS)}")
+        screens = ", ".join(noun.name for noun in NOUNS)
+        raise UsageError(f"screen or cluster {name}", "it does not exist", f"name a cluster, or one of {screens}")
     if rest and not screen.takes:
         raise UsageError(f"screen {screen.name}", "it takes no name", f"hsmctl ui {screen.name}")
     return screen.name, " ".join(rest)

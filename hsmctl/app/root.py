@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
+from itertools import dropwhile
 
 import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
@@ -192,6 +194,7 @@ def run(
     Raises:
         BrokenPipeError: the reader of standard output closed the pipe.
     """
+    arguments = _split_short_options(arguments)
     out = Output(
         stdout=sys.stdout,
         stderr=sys.stderr,
@@ -246,7 +249,7 @@ def _invoke(arguments: Sequence[str], session: Session) -> int:
         session.out.text_on_stderr(_screenful() if error.ctx.command is root else error.format_message())
         return ExitCode.USAGE
     except click.ClickException as error:
-        raise complaint(error) from error
+        raise complaint(error, arguments) from error
     return int(code or ExitCode.OK)
 
 
@@ -270,13 +273,13 @@ def _screenful() -> str:
     return "\n".join(lines)
 
 
-def complaint(error: click.ClickException) -> UsageError:
+def complaint(error: click.ClickException, arguments: Sequence[str] = ()) -> UsageError:
     """The error of click as an error of hsmctl."""
     context = error.ctx if isinstance(error, click.UsageError) else None
     path = context.command_path if context else "hsmctl"
     message = error.message if isinstance(error, NoSuchOption | NoSuchCommand) else error.format_message()
     message = " ".join(map(str.strip, message.splitlines()))
-    near = _nearest(error, context)
+    near = _nearest(error, context, arguments)
     return UsageError(
         path.removeprefix("hsmctl").strip() or "command line",
         f"{message[:1].lower()}{message[1:]}".rstrip("."),
@@ -284,15 +287,32 @@ def complaint(error: click.ClickException) -> UsageError:
     )
 
 
-def _nearest(error: click.ClickException, context: click.Context | None) -> str | None:
+def _nearest(error: click.ClickException, context: click.Context | None, arguments: Sequence[str]) -> str | None:
     """The most similar option or command."""
     from difflib import get_close_matches
+
+    from hsmctl.app.other_tools import meant_command
 
     if isinstance(error, NoSuchOption):
         return next(iter(error.possibilities or ()), None)
     if isinstance(error, NoSuchCommand) and context and isinstance(context.command, click.Group):
+        nouns = context.command_path.split()[1:]
+        rest = dropwhile(lambda word: word != error.command_name, arguments)
+        if meant := meant_command(root, [*nouns, *rest]):
+            return f"hsmctl {meant}"
         return next(iter(get_close_matches(error.command_name, context.command.list_commands(context), 1)), None)
     return None
+
+
+def _split_short_options(arguments: Sequence[str]) -> list[str]:
+    """The words with `-o=json`, as kubectl allows it, made `-o json`; click would read the value as `=json`."""
+    words: list[str] = []
+    for word in arguments:
+        if re.match(r"-[a-z]=", word) and "--" not in words:
+            words += word.split("=", 1)
+        else:
+            words.append(word)
+    return words
 
 
 def _typed_format(arguments: Sequence[str]) -> Format:

@@ -28,6 +28,7 @@ F = TypeVar("F", bound=Callable[..., object])
 
 
 _CLUSTER = "--cluster"
+_CLUSTER_AS_IN_AWS = "--cluster-id"
 _PROGRAM_LINE = "hsmctl.program_line"
 _AS_OPTION: Mapping[str, str] = {"cluster": _CLUSTER, "clusters": _CLUSTER, "out": "--out"}
 """Arguments that can be given as an option too."""
@@ -69,6 +70,19 @@ CLUSTER_NAME = Completed("cluster")
 
 class Rare(click.Option):
     """An option that few people need: only --help-all describes it, and forms fold it under Advanced."""
+
+
+class OrCluster(click.Argument):
+    """An argument that can name a cluster among other things; --cluster gives it too, as typed."""
+
+
+class OrClusterId(OrCluster):
+    """The same for a command that knows a cluster only by its id: --cluster takes a name too, and gives the id."""
+
+
+only_cluster_option = click.option(
+    _CLUSTER, "only_cluster", cls=Rare, type=CLUSTER_NAME, metavar="CLUSTER", help="List only those of this cluster."
+)
 
 
 def overrides_check(parameter: click.Parameter) -> bool:
@@ -149,7 +163,12 @@ def other_way(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
     """
     arguments = [parameter for parameter in parameters if isinstance(parameter, click.Argument)]
     all_arguments_fixed = all(argument.required and argument.nargs == 1 for argument in arguments)
+    has_cluster_option = any(_CLUSTER in parameter.opts for parameter in parameters)
     for parameter in parameters:
+        if isinstance(parameter, OrCluster) and not has_cluster_option:
+            kind = CLUSTER_NAME if isinstance(parameter, OrClusterId) else parameter.type
+            says = "Cluster id or name, instead of the argument."
+            return Rare([_CLUSTER, str(parameter.name)], metavar="CLUSTER", type=kind, help=says)
         if parameter in arguments and parameter.name in _AS_OPTION:
             metavar = "FILE" if parameter.name == "out" else "CLUSTER"
             return click.Option(
@@ -160,8 +179,15 @@ def other_way(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
                 help=f"Same as {metavar}.",
             )
         if _CLUSTER in parameter.opts and all_arguments_fixed:
-            return click.Argument([str(parameter.name)], required=False, type=CLUSTER_NAME)
+            return click.Argument([str(parameter.name)], required=False, type=CLUSTER_NAME, metavar="[CLUSTER]")
     return None
+
+
+def accept_cluster_id(parameters: Iterable[click.Parameter | None]) -> None:
+    """Give --cluster the name that it has in aws and cloudhsm-cli too."""
+    for parameter in parameters:
+        if parameter is not None and _CLUSTER in parameter.opts:
+            parameter.opts.append(_CLUSTER_AS_IN_AWS)
 
 
 def has_option(words: Iterable[str], option: str) -> bool:

@@ -30,6 +30,7 @@ from hsmctl.cli.parameters import (
     ProgramLine,
     Rare,
     TimeLimit,
+    accept_cluster_id,
     current_names,
     has_option,
     is_rare,
@@ -55,6 +56,8 @@ _SYNONYMS = {"describe": "show", "ls": "list", "create": "generate"}
 """Verbs that every noun also understands, unless it has one of this name."""
 _UNUSED_WAY = "hsmctl.unused_way"
 """The key in the context of click for the parameter that a command line does not use."""
+_PARSED = "hsmctl.parsed"
+"""The key in the context of click for the parameters with which the command line was parsed."""
 _EVERYTHING = "hsmctl.help_all"
 """The key in the context of click that says that --help-all was typed."""
 LONG = "48h"
@@ -85,7 +88,8 @@ class Verb(click.Command):
             ways = [parameter for parameter in self.get_params(ctx) if parameter.name == self.other_way.name]
             option = next(way for way in ways if isinstance(way, click.Option))
             (argument,) = (way for way in ways if way is not option)
-            ctx.meta[_UNUSED_WAY] = argument if has_option(args, option.opts[0]) else option
+            is_option_typed = any(has_option(args, name) for name in option.opts)
+            ctx.meta[_UNUSED_WAY] = argument if is_option_typed else option
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the command line, and keep it for a suggestion to repeat it."""
@@ -93,6 +97,7 @@ class Verb(click.Command):
             if isinstance(parameter, ProgramLine):
                 args = parameter.take_off(ctx, args)
         self.choose_way(ctx, args)
+        ctx.meta[_PARSED] = self.get_params(ctx)
         try:
             if isinstance(ctx.obj, Session) and not ctx.resilient_parsing:
                 ctx.obj.typed_command = self.as_typed(ctx, args)
@@ -271,11 +276,12 @@ def verb(
             if (repeats or session.time_limit is not None) and not chooses_context:
                 _ask_for_mfa(session, command.params, named)
             with _whole_limit(session, usual_limit), checked_files(context, session), progress:
-                _name_clusters(session, command.params, named)
+                _name_clusters(session, context.meta[_PARSED], named)
                 return function(session, *values, **named)
 
         command = click.command(name, cls=Verb, help=cleandoc(function.__doc__ or ""))(call)
         command.other_way = other_way(command.params)
+        accept_cluster_id((*command.params, command.other_way))
         if formats:
             command.params.append(_output((*USUAL, *formats), checks=checks))
         own_names = {option_name for parameter in command.params for option_name in parameter.opts}

@@ -26,7 +26,7 @@ from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.text_format import counted, some
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, only_cluster_option, timeout_option
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -98,9 +98,10 @@ class ClientCheck:
 
 
 @verb("list", "hsmctl -c prod client list", "hsmctl --lab client list -o json")
-def list_clients(session: Session) -> int:
+@only_cluster_option
+def list_clients(session: Session, only_cluster: str | None) -> int:
     """List the client hosts of the context."""
-    return session.show(LIST, tuple(map(_host_row, session.connection.context.clients)))
+    return session.show(LIST, tuple(map(_host_row, session.connection.context_of(only_cluster).clients)))
 
 
 @verb(

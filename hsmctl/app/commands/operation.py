@@ -17,7 +17,7 @@ from hsmctl.change.rules.operation import Operation, OperationState, StepRecord,
 from hsmctl.change.rules.plan import confirmation_reason
 from hsmctl.cli.change import ChangeOptions, begin, changes, completed, confirm, run_with_progress, settle_settings
 from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, plan_document, step_document
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, only_cluster_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import LONG, Noun, verb
@@ -76,11 +76,16 @@ class OperationShown:
 
 @verb("list", "hsmctl operation list", "hsmctl operation list --all -o json")
 @click.option("--all", "whole", is_flag=True, help="Include finished, refused and abandoned operations.")
-def list_operations(session: Session, *, whole: bool) -> int:
+@only_cluster_option
+def list_operations(session: Session, only_cluster: str | None, *, whole: bool) -> int:
     """List open operations, newest first."""
     operations = session.connection.operations
-    found = [each for each in _ours(session) if whole or each.state is OperationState.OPEN]
-    rows = tuple(_row(each, operations.holder(each), operations.running_elsewhere(each)) for each in reversed(found))
+    listed = [operation for operation in _ours(session) if whole or operation.state is OperationState.OPEN]
+    rows = tuple(
+        _row(operation, operations.holder(operation), operations.running_elsewhere(operation))
+        for operation in reversed(listed)
+        if only_cluster in (None, operation.target, operation.plan.cluster_id)
+    )
     return session.show(LIST, rows, warnings=operations.lost())
 
 

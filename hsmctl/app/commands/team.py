@@ -12,6 +12,7 @@ from hsmctl.app.team import Team, TeamStatus
 from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, instant
+from hsmctl.cli.parameters import OrClusterId
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.time_limit import time_limited
@@ -44,7 +45,7 @@ def show_status(session: Session) -> int:
 
 
 @verb("unlock", "hsmctl -c prod team unlock cluster-a2b3c4d5e6f --reason 'left at a password prompt'")
-@click.argument("target")
+@click.argument("target", cls=OrClusterId)
 @REASON
 @BREAK_GLASS
 @time_limited("1m")

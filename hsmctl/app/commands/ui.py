@@ -48,7 +48,7 @@ class Size(click.ParamType[tuple[int, int]]):
 @verb(
     "ui",
     "hsmctl ui --lab",
-    "hsmctl -c prod ui",
+    "hsmctl -c prod ui orders",
     "hsmctl -c prod ui key dev",
     "hsmctl ui --contexts prod,staging --regions all",
     "hsmctl ui --lab --screenshot 'sync lab' --out sync.svg --size 120x40",
@@ -56,7 +56,8 @@ class Size(click.ParamType[tuple[int, int]]):
     repeats=True,
     chooses_context=True,
 )
-@click.argument("words", nargs=-1, metavar="[SCREEN [NAME]]")
+@click.argument("words", nargs=-1, metavar="[SCREEN] [NAME]")
+@click.option("--cluster", "name", type=Completed("cluster"), metavar="CLUSTER", help="Same as NAME.")
 @click.option(
     "--screenshot", "line", cls=Rare, metavar="SCREEN", help="Save this screen as a picture; same words as after `:`."
 )
@@ -89,6 +90,7 @@ class Size(click.ParamType[tuple[int, int]]):
 def noun(
     session: Session,
     words: tuple[str, ...],
+    name: str | None,
     line: str | None,
     file: Path | None,
     size: tuple[int, int],
@@ -99,7 +101,8 @@ def noun(
 ) -> int:
     """Open the terminal UI.
 
-    SCREEN is the screen to begin with, such as key or sync; NAME is its cluster or token.
+    SCREEN is the screen to begin with, such as key or sync; NAME is its cluster or token. A cluster alone opens its
+    overview.
 
     Without a configuration file it first offers to do what `config setup` does, or to start the lab.
     With --lab it starts a lab as `lab up --demo` does, if there is none.
@@ -110,6 +113,10 @@ def noun(
         raise UsageError("ui", "--screenshot and --out must be given together", "--screenshot fleet --out fleet.svg")
     if words and line is not None:
         raise UsageError("ui", "the screen is named twice", f"--screenshot '{' '.join(words)}'")
+    if name and line is not None:
+        line = f"{line} {name}"
+    elif name:
+        words = (*(words or ("overview",)), name)
     shown = {"contexts": split_names(contexts), "regions": split_names(regions)}
     # Imported by name: commands must stay free of Textual.
     screens: Any = import_module("hsmctl.screens")

@@ -28,7 +28,7 @@ from hsmctl.cli.change import (
     saves_settings,
     settle_settings,
 )
-from hsmctl.cli.parameters import OutputPath, Rare
+from hsmctl.cli.parameters import OrCluster, OutputPath, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
@@ -73,7 +73,7 @@ class UpResult:
     "hsmctl cluster up cluster-a2b3c4d5e6f --trust-anchor root.pem",
     "hsmctl cluster up orders-restored --from-backup backup-q2w3e4r5t6y --dry-run",
 )
-@click.argument("name")
+@click.argument("name", cls=OrCluster)
 @click.option("--hsms", type=click.IntRange(1, 32), default=2, show_default=True, help="Number of HSMs.")
 @creation_options
 @click.option("--from-backup", "backup", metavar="ID|ARN", default="", help="Restore the cluster from this backup.")

@@ -9,11 +9,11 @@ import click
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions
 from hsmctl.cli.change import ChangeOptions, run_change
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, OrClusterId
 from hsmctl.cli.session import Session
 from hsmctl.host.approval import AdminAccess
 
-store_argument = click.argument("store", required=False)
+store_argument = click.argument("store", cls=OrClusterId, required=False)
 client_option = click.option(
     "--client",
     type=Completed("client"),

@@ -12,7 +12,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.cli.parameters import CLUSTER_NAME
+from hsmctl.cli.parameters import CLUSTER_NAME, only_cluster_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.time_limit import time_limited
@@ -78,14 +78,17 @@ class StorePreflight:
 
 
 @verb("list", "hsmctl --lab kms store list")
+@only_cluster_option
 @time_limited("30s")
-def list_stores(session: Session) -> int:
+def list_stores(session: Session, only_cluster: str | None) -> int:
     """List the KMS key stores that use a cluster, with the cause of each failure.
 
     Exit 1 if a key store has failed.
     """
     connection = session.connection
-    rows = tuple(map(_row, connection.use(AwsKeyStores).all()))
+    rows = tuple(
+        _row(store) for store in connection.use(AwsKeyStores).all() if only_cluster in (None, store.cluster_id)
+    )
     code = ExitCode.NO if any(row.state == FAILED for row in rows) else ExitCode.OK
     return session.show(LIST, rows, region=connection.aws.plane.region, code=code)
 

@@ -8,7 +8,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, through
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import Completed, Rare
+from hsmctl.cli.parameters import Completed, OrClusterId, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.kms.commands.options import admin_access, ca_option, client_option, run_waived, store_argument, waiver
@@ -121,7 +121,7 @@ def repair(
 
 
 @verb("delete", "hsmctl -c prod kms store delete orders --confirm bcdef0")
-@click.argument("store")
+@click.argument("store", cls=OrClusterId)
 @changes
 def delete(session: Session, store: str, options: ChangeOptions) -> int:
     """Delete a disconnected key store that has no KMS keys. The cluster stays."""

@@ -14,7 +14,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import counted
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, TimeLimit
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OrClusterId, OutputPath, TimeLimit
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, passphrase_file_option, verb
@@ -141,7 +141,7 @@ def manifest(
     "hsmctl -c prod recovery clean cluster-z9y8x7w6v5u --confirm 7w6v5u",
     rare=True,
 )
-@click.argument("temporary", required=False)
+@click.argument("temporary", cls=OrClusterId, required=False)
 @changes
 def clean(session: Session, temporary: str | None, options: ChangeOptions) -> int:
     """Delete the temporary cluster of a restore test that cannot be resumed, with its HSMs and backups."""

@@ -14,7 +14,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, instant
-from hsmctl.cli.parameters import Completed
+from hsmctl.cli.parameters import Completed, OrCluster
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
@@ -81,7 +81,7 @@ _SINCE = click.option(
 
 
 @verb("history", "hsmctl sync history", "hsmctl sync history cluster-a2b3c4d5e6f --since 24h -o json")
-@click.argument("scope", type=Completed("cluster"), required=False, metavar="[CLUSTER]")
+@click.argument("scope", cls=OrCluster, type=Completed("cluster"), required=False, metavar="[CLUSTER]")
 @_SINCE
 def show_history(session: Session, scope: str | None, since: str) -> int:
     """List earlier sync checks, oldest first.
@@ -92,7 +92,7 @@ def show_history(session: Session, scope: str | None, since: str) -> int:
 
 
 @verb("report", "hsmctl sync report", "hsmctl sync report --since 30d -o json", rare=True)
-@click.argument("scope", type=Completed("cluster"), required=False, metavar="[CLUSTER]")
+@click.argument("scope", cls=OrCluster, type=Completed("cluster"), required=False, metavar="[CLUSTER]")
 @_SINCE
 def report_history(session: Session, scope: str | None, since: str) -> int:
     """Summarize earlier sync checks: how often they passed, and how long problems lasted.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -12,7 +13,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.change.storage import Hold, HoldsUnread
-from hsmctl.cli.parameters import CLUSTER_NAME
+from hsmctl.cli.parameters import CLUSTER_NAME, only_cluster_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column
 from hsmctl.cli.verb import Noun, verb
@@ -46,7 +47,8 @@ def put(session: Session, cluster: str, reason: str) -> int:
 
 
 @verb("list", "hsmctl sync hold list", "hsmctl sync hold list -o json")
-def list_holds(session: Session) -> int:
+@only_cluster_option
+def list_holds(session: Session, only_cluster: str | None) -> int:
     """List the clusters that are on hold."""
     try:
         holds = session.stored.use(ClusterHolds).all()
@@ -54,8 +56,12 @@ def list_holds(session: Session) -> int:
         if not error.known:
             raise
         warning = f"this machine's copy of the holds may be out of date ({error})"
-        return session.show_local(LIST, tuple(map(_row, error.known)), warnings=(warning,), code=ExitCode.PARTIAL)
-    return session.show_local(LIST, tuple(map(_row, holds)))
+        return session.show_local(LIST, _rows(error.known, only_cluster), warnings=(warning,), code=ExitCode.PARTIAL)
+    return session.show_local(LIST, _rows(holds, only_cluster))
+
+
+def _rows(holds: Iterable[Hold], only_cluster: str | None) -> tuple[HoldRow, ...]:
+    return tuple(row for row in map(_row, holds) if only_cluster in (None, row.cluster))
 
 
 @verb("release", "hsmctl sync hold release cluster-a2b3c4d5e6f --reason 'all keys are everywhere again'")
