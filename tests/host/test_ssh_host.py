@@ -14,7 +14,7 @@ from pathlib import Path
 
 import paramiko
 import pytest
-from support.host.sshd import USER, Sshd, make_key, prepared, public, running
+from support.host.sshd import USER, Sshd, agent, make_key, prepared, public, running
 from support.lab.hsm_port import PORT, babble, black_hole, listening, new_address
 from support.suite.time_limit import ENDLESS
 
@@ -250,23 +250,6 @@ def test_a_windows_host_is_plainly_refused(tmp_path: Path) -> None:
 # Login
 
 
-@contextmanager
-def agent(folder: Path, *keys: Path) -> Iterator[Path]:
-    """Run an SSH agent with these keys; yields its socket."""
-    path = folder / "agent"
-    process = subprocess.Popen(["ssh-agent", "-D", "-a", str(path)], stdout=subprocess.DEVNULL)
-    try:
-        while not path.exists():
-            time.sleep(0.01)
-        environment = {**os.environ, "SSH_AUTH_SOCK": str(path)}
-        for key in keys:
-            subprocess.run(["ssh-add", "-q", str(key)], env=environment, check=True)
-        yield path
-    finally:
-        process.terminate()
-        process.wait()
-
-
 def test_the_agents_key_is_used_where_the_file_is_gone(server: Sshd, tmp_path: Path) -> None:
     key = make_key(tmp_path / "lent", "ecdsa")
     server.authorized_keys.write_text(f"{public(server.user_key)}\n{public(key)}\n")
@@ -284,7 +267,7 @@ def test_a_full_agent_does_not_keep_the_configured_key_from_being_tried(server: 
         assert host.run(["true"], b"", soon()).status == 0
 
 
-def test_an_agent_with_the_wrong_keys_is_not_emptied_on_the_server(server: Sshd, tmp_path: Path) -> None:
+def test_a_refusal_says_how_many_keys_of_the_agent_were_tried(server: Sshd, tmp_path: Path) -> None:
     others = [make_key(tmp_path / f"other{number}") for number in range(8)]
     config = server.client_config("app1").replace(str(server.user_key), str(tmp_path / "none"))
     with agent(tmp_path, *others) as path, ExitStack() as stack:

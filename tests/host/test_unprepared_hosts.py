@@ -200,11 +200,10 @@ def test_a_proxy_command_that_asks_is_named(server):
     assert "config set clients.app1.exec " in refusal.value.hint
 
 
-def test_an_algorithm_that_only_openssh_has_leads_to_exec(tmp_path):
+def test_openssh_connects_with_an_algorithm_that_only_it_has(tmp_path):
     server = prepared(tmp_path, "Ciphers chacha20-poly1305@openssh.com")
-    with running(server), pytest.raises(Unreachable, match="no acceptable ciphers") as refusal:
-        connected(server)
-    assert "config set clients.app1.exec " in refusal.value.hint
+    with running(server), connected(server) as host:
+        assert host.run(["true"], b"", soon()).status == 0
 
 
 @contextmanager

@@ -16,16 +16,18 @@ from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.settings.hints import HOST, set_client
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
-from hsmctl.host.io.open_ssh import exec_hint, shared_connection
+from hsmctl.host.io.open_ssh import exec_hint, has_control_master, ssh_without_prompt
 from hsmctl.host.io.shared_hosts import HostLease, SharedHosts
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, destination
-from hsmctl.host.io.ssh_connection import CONNECT_SECONDS, NeedsOpenSsh, SshRoutes
+from hsmctl.host.io.ssh_connection import CONNECT_SECONDS, NeedsOpenSsh, ProxyFailed, SshRoutes
 from hsmctl.host.io.ssh_host import SshHost
 from hsmctl.host.io.ssh_login import LoginRefused
 from hsmctl.host.io.terminal import LocalTerminal
 from hsmctl.host.rules.probe import LOCAL, ConnectionFailure, ProbeAnswer, closed
 
 _CHUNK = 64 * 1024
+_BEFORE_PROFILE = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_DEFAULT_PROFILE")
+"""The variables that the AWS CLI may prefer to AWS_PROFILE."""
 
 
 class HostConnections:
@@ -38,16 +40,22 @@ class HostConnections:
         known_hosts: Path | None = None,
         commands: Mapping[str, Sequence[str]] | None = None,
         idle_seconds: float = 0.0,
+        *,
+        profile: str | None = None,
+        region: str | None = None,
     ) -> None:
         """`ssh_config` replaces the SSH configuration of the user and the system.
 
         `known_hosts` is hsmctl's own file of host keys, for configurations that keep none. `commands` has
         the `exec` of the hosts without SSH. A shared connection stays open for `idle_seconds` after its last use.
+        `profile` and `region` are for a ProxyCommand that calls AWS, as that of Session Manager does.
         """
         self._addresses = addresses
         self._commands = commands or {}
         self._ssh_config = ssh_config
-        self._routes = SshRoutes(SshConfig(ssh_config, own_known_hosts=known_hosts))
+        config = SshConfig(ssh_config, own_known_hosts=known_hosts)
+        self._context_routes = SshRoutes(config, _aws_env_command(profile, region))
+        self._user_routes = SshRoutes(config)
         self._shared = SharedHosts(idle_seconds)
 
     def connect(self, name: str, deadline: float, *, extendable: bool = False) -> LocalHost | SshHost | ExecHost:
@@ -91,18 +99,43 @@ class HostConnections:
         return self._over_ssh(name, deadline, extendable=extendable)
 
     def _over_ssh(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
-        """Log in; if that fails, use a connection that OpenSSH keeps open. A host key that is not trusted stays so."""
-        address = self._addresses[name]
+        """Give a ProxyCommand the context's account and region, then the user's own: the host may be elsewhere."""
         try:
-            connection = self._routes.connect(address, deadline, extendable=extendable)
-        except (LoginRefused, Unreachable) as error:
-            if command := shared_connection(address, self._ssh_config, deadline):
-                return ExecHost(name, command, deadline)
-            if isinstance(error, LoginRefused | NeedsOpenSsh):
-                raise type(error)(error.what, error.why, exec_hint(name, address, self._ssh_config)) from error
+            return self._log_in(self._context_routes, name, deadline, extendable=extendable)
+        except (ProxyFailed, NeedsOpenSsh):
+            if self._context_routes.env_command and time.monotonic() < deadline:
+                with suppress(Unreachable):
+                    return self._log_in(self._user_routes, name, deadline, extendable=extendable)
+            raise
+
+    def _log_in(self, routes: SshRoutes, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
+        """Log in, or else let OpenSSH try, which has more ways to. A host key that is not trusted stays so."""
+        address = self._addresses[name]
+        open_ssh = (*routes.env_command, *ssh_without_prompt(address, self._ssh_config))
+        try:
+            connection = routes.connect(address, deadline, extendable=extendable)
+        except (LoginRefused, NeedsOpenSsh) as error:
+            with suppress(Unreachable):
+                return ExecHost(name, open_ssh, deadline)
+            raise type(error)(error.what, error.why, exec_hint(name, address, self._ssh_config)) from error
+        except Unreachable:
+            if has_control_master(address, self._ssh_config, deadline):
+                return ExecHost(name, open_ssh, deadline)
             raise
         ssh_command = shlex.join(("ssh", *destination(address, self._ssh_config)))
-        return SshHost(name, ssh_command, connection, partial(self._routes.connect, address))
+        return SshHost(name, ssh_command, connection, partial(routes.connect, address))
+
+
+def _aws_env_command(profile: str | None, region: str | None) -> tuple[str, ...]:
+    """Return the `env` command that points the AWS CLI at a profile and a region; empty without both."""
+    words = []
+    if profile:
+        for variable in _BEFORE_PROFILE:
+            words += ["-u", variable]
+        words.append(f"AWS_PROFILE={profile}")
+    if region:
+        words += [f"AWS_REGION={region}", f"AWS_DEFAULT_REGION={region}"]
+    return ("env", *words) if words else ()
 
 
 def unknown_client(name: str, known_names: Iterable[str]) -> Conflict:

@@ -1,4 +1,4 @@
-"""OpenSSH's own `ssh` as the way to a host, where only it can log in: with a second factor, or at a prompt."""
+"""OpenSSH's own `ssh` as the way to a host, where only it can log in: with Kerberos, a keychain or a second factor."""
 
 from __future__ import annotations
 
@@ -15,8 +15,15 @@ _ONLY_A_COMMAND = ("RemoteCommand=none", "ClearAllForwardings=yes", "ForwardAgen
 _CONTROL_PATH = "~/.ssh/hsmctl-%C"
 
 
-def shared_connection(address: SshAddress, config: Path | None, deadline: float) -> tuple[str, ...]:
-    """The command that runs `sh` through an open ControlMaster of the host; empty if there is none."""
+def ssh_without_prompt(address: SshAddress, config: Path | None) -> tuple[str, ...]:
+    """Return the command that runs `sh` on a host through OpenSSH, and fails where that would ask a question."""
+    options = (f"-o{option}" for option in (*_NO_QUESTIONS, *_ONLY_A_COMMAND))
+    # The ssh of a jump host does not get these options, and without a terminal it would ask in a window.
+    return ("env", "SSH_ASKPASS_REQUIRE=never", "ssh", "-T", *options, *destination(address, config), "sh")
+
+
+def has_control_master(address: SshAddress, config: Path | None, deadline: float) -> bool:
+    """Ask OpenSSH whether it keeps a connection to the host open."""
     words = destination(address, config)
     try:
         check = subprocess.run(  # noqa: S603 - the words come from the user's own settings
@@ -27,11 +34,8 @@ def shared_connection(address: SshAddress, config: Path | None, deadline: float)
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired):
-        return ()
-    if check.returncode:
-        return ()
-    options = (f"-o{option}" for option in (*_NO_QUESTIONS, *_ONLY_A_COMMAND))
-    return ("ssh", "-T", *options, *words, "sh")
+        return False
+    return check.returncode == 0
 
 
 def exec_hint(client: str, address: SshAddress, config: Path | None) -> str:

@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 
@@ -34,6 +34,10 @@ from hsmctl.host.rules.probe import ConnectionFailure
 _GRACE_SECONDS = 2.0
 
 
+class ProxyFailed(Unreachable):
+    """A ProxyCommand gave no connection to an SSH server."""
+
+
 class NeedsOpenSsh(Unreachable):
     """Only OpenSSH can connect: a ProxyCommand wants input from the terminal, or paramiko lacks an algorithm."""
 
@@ -45,8 +49,8 @@ class ProxyCommand:
     ended, blocks if its error output is not read, and leaves a zombie process.
     """
 
-    def __init__(self, command: str) -> None:
-        """Start it.
+    def __init__(self, command: str, env_command: Sequence[str] = ()) -> None:
+        """Start it, behind an `env` command that sets its variables if one is given.
 
         Raises:
             OSError: the shell cannot be run.
@@ -55,7 +59,7 @@ class ProxyCommand:
         self.socket, program_end = socket.socketpair()
         with program_end:
             self._process = subprocess.Popen(  # noqa: S603 (OpenSSH runs the user's ProxyCommand the same way)
-                [os.environ.get("SHELL") or "/bin/sh", "-c", f"exec {command}"],
+                [*env_command, os.environ.get("SHELL") or "/bin/sh", "-c", f"exec {command}"],
                 stdin=program_end.fileno(),
                 stdout=program_end.fileno(),
                 stderr=self._complaints,
@@ -127,7 +131,9 @@ class SshConnection:
 class SshRoutes:
     """Connects to hosts as described in OpenSSH's configuration."""
 
-    def __init__(self, config: SshConfig) -> None:
+    def __init__(self, config: SshConfig, env_command: Sequence[str] = ()) -> None:
+        self.env_command = env_command
+        """The `env` command that sets variables for a ProxyCommand; empty for those of this process."""
         self._config = config
         self._lock = threading.Lock()
         self._shared: dict[_Route, _SharedConnection] = {}
@@ -185,7 +191,7 @@ class SshRoutes:
                 jump_host = resources.enter_context(self._shared_connection(route[:-1], deadline))
                 return _through_jump_host(jump_host, settings, deadline), None
             if settings.proxy_command:
-                proxy = ProxyCommand(settings.proxy_command)
+                proxy = ProxyCommand(settings.proxy_command, self.env_command)
                 resources.callback(proxy.close)
                 return proxy.socket, proxy
             return _tcp(settings, deadline), None
@@ -296,6 +302,8 @@ def _as_unreachable(settings: SshSettings, proxy: ProxyCommand | None) -> Iterat
             raise NeedsOpenSsh(what, reason(error)) from error
         complaint = proxy.complaint() if proxy else ""
         why = complaint or getattr(error, "strerror", None) or str(error) or type(error).__name__
+        if proxy:
+            raise ProxyFailed(what, why, _hint(settings)) from error
         raise Unreachable(what, why, _hint(settings)) from error
 
 

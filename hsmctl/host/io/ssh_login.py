@@ -12,18 +12,21 @@ from __future__ import annotations
 import base64
 import binascii
 import copy
+import io
 import socket
 import stat
 import time
-from collections.abc import Container, Iterator, Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import paramiko
 from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from paramiko.agent import AgentKey, AgentSSH
-from paramiko.pkey import PublicBlob, UnknownKeyType
+from paramiko.pkey import PublicBlob
 
 from hsmctl.base.errors import Denied, Unreachable, reason
 from hsmctl.base.secret import is_open_to_others
@@ -31,6 +34,10 @@ from hsmctl.base.text_format import printable, shell_word, shortened
 from hsmctl.host.io.ssh_certificate import SUFFIX, expired, parsed, plain_key, type_of
 from hsmctl.host.io.ssh_config import SshSettings
 from hsmctl.host.io.ssh_transport import AUTH_SECONDS, SshTransport
+
+_OPENSSH_FORMAT = b"-----BEGIN OPENSSH PRIVATE KEY-----"
+_OPENSSH_MAGIC = b"openssh-key-v1\0"
+_UNUSABLE = (ValueError, OSError, UnsupportedAlgorithm, paramiko.SSHException)
 
 
 class LoginRefused(Denied):
@@ -166,13 +173,13 @@ class _Offers:
         agent_keys = agent.held()
         configured_keys: set[bytes] = set()
         for file in self.settings.identity_files:
-            public_key = plain_key(_public_blob(Path(f"{file}.pub")) or _public_blob(file))
+            public_key = _public_key_of(file)
             configured_keys.add(public_key)
             matching_keys = [key for key in agent_keys if public_key and key.plain == public_key]
             if matching_keys:
                 yield from self._from_agent(matching_keys, file)
             else:
-                yield from self._from_file(file, {key.plain for key in agent_keys})
+                yield from self._from_file(file)
         others = [key for key in agent_keys if key.plain not in configured_keys]
         certified_keys = {plain_key(certificate) for certificate in self._certificates()}
         if self.settings.identities_only:
@@ -200,7 +207,7 @@ class _Offers:
                 yield from (key.certified(blob) for blob in certificates if blob not in agent_blobs)
             yield key
 
-    def _from_file(self, file: Path, agent_keys: Container[bytes]) -> Iterator[paramiko.PKey]:
+    def _from_file(self, file: Path) -> Iterator[paramiko.PKey]:
         """The private key in a file, with its certificates first; nothing if it cannot be used."""
         try:
             mode = stat.S_IMODE(file.stat().st_mode)
@@ -213,9 +220,8 @@ class _Offers:
             self.left_out.append(f"other users can read {file}: chmod 600 {shell_word(file)}")
             return
         key = self._private_key(file)
-        if key is None or key.asbytes() in agent_keys:
+        if key is None:
             return
-        key.public_blob = None
         for certificate in self._certificates(file):
             if plain_key(certificate) == key.asbytes():
                 certified_key = copy.copy(key)
@@ -227,10 +233,10 @@ class _Offers:
     def _private_key(self, file: Path) -> paramiko.PKey | None:
         """The private key in a file."""
         try:
-            return paramiko.PKey.from_path(file)
-        except (TypeError, paramiko.PasswordRequiredException):  # `cryptography` raises TypeError for an encrypted key
+            return _load_private_key(file)
+        except TypeError:  # `cryptography` raises TypeError for an encrypted key
             self.left_out.append(f"{file} is encrypted and not in the agent: ssh-add {shell_word(file)}")
-        except (ValueError, OSError, UnsupportedAlgorithm, UnknownKeyType, paramiko.SSHException) as error:
+        except _UNUSABLE as error:
             self.left_out.append(f"{file} is not usable: {reason(error)}")
         return None
 
@@ -249,6 +255,43 @@ class _Offers:
         why = expired(certificate)
         if why:
             self.left_out.append(f"the certificate {certificate.key_id.decode(errors='replace')} {why}")
+
+
+def _load_private_key(file: Path) -> paramiko.PKey:
+    """Read a key in OpenSSH's format, PEM or PKCS#8; paramiko alone cannot read the last."""
+    content = file.read_bytes()
+    key: object
+    if _OPENSSH_FORMAT in content:
+        key = serialization.load_ssh_private_key(content, None)
+    else:
+        key = serialization.load_pem_private_key(content, None)
+    if isinstance(key, rsa.RSAPrivateKey):
+        return paramiko.RSAKey(key=key)
+    if isinstance(key, ec.EllipticCurvePrivateKey) and key.curve.name in ("secp256r1", "secp384r1", "secp521r1"):
+        return paramiko.ECDSAKey(vals=(key, key.public_key()))
+    if isinstance(key, ed25519.Ed25519PrivateKey):
+        pem = key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()
+        )
+        return paramiko.Ed25519Key(file_obj=io.StringIO(pem.decode()))
+    raise ValueError("its type of key is not supported")
+
+
+def _public_key_of(file: Path) -> bytes:
+    """Return the public key of an identity file, to find it in the agent; empty if that needs a passphrase."""
+    if blob := _public_blob(Path(f"{file}.pub")) or _public_blob(file):
+        return plain_key(blob)
+    with suppress(TypeError, *_UNUSABLE):
+        body = file.read_bytes().partition(_OPENSSH_FORMAT)[2]
+        if not body:
+            return _load_private_key(file).asbytes()
+        # The public key is never encrypted. It follows cipher, KDF, KDF options and a count (OpenSSH, PROTOCOL.key).
+        fields = paramiko.Message(base64.b64decode(body.partition(b"-----")[0]).removeprefix(_OPENSSH_MAGIC))
+        for _ in range(3):
+            fields.get_binary()
+        fields.get_int()
+        return fields.get_binary()
+    return b""
 
 
 def _public_blob(file: Path) -> bytes:

@@ -130,3 +130,20 @@ def _wait_until_listening(server: Sshd, process: subprocess.Popen[bytes]) -> Non
         else:
             return
     raise AssertionError(server.log)
+
+
+@contextmanager
+def agent(folder: Path, *keys: Path) -> Iterator[Path]:
+    """Run an SSH agent with these keys; yields its socket."""
+    path = folder / "agent"
+    process = subprocess.Popen(["ssh-agent", "-D", "-a", str(path)], stdout=subprocess.DEVNULL)
+    try:
+        while not path.exists():
+            time.sleep(0.01)
+        environment = {**os.environ, "SSH_AUTH_SOCK": str(path)}
+        for key in keys:
+            subprocess.run(["ssh-add", "-q", str(key)], env=environment, check=True)
+        yield path
+    finally:
+        process.terminate()
+        process.wait()

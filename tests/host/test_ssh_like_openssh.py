@@ -1,0 +1,119 @@
+"""hsmctl logs in wherever `ssh HOST` does so without a prompt. OpenSSH is the judge."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import re
+import shutil
+import subprocess
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from support.host.sshd import agent, make_key, prepared, public, running
+
+from hsmctl.base.errors import Denied
+from hsmctl.base.manual_pages import manual_text
+from hsmctl.host.io.client_hosts import HostConnections
+from hsmctl.host.io.exec_host import ExecHost
+from hsmctl.host.io.ssh_config import SshAddress
+from hsmctl.host.io.ssh_host import SshHost
+
+FORMATS = ("rsa-PEM", "rsa-PKCS8", "rsa-RFC4716", "ecdsa-PEM", "ecdsa-PKCS8", "ecdsa-RFC4716", "ed25519-RFC4716")
+"""For a private key, ssh-keygen's RFC4716 means OpenSSH's own format."""
+TRAITS = ("passphrase", "pub", "agent", "only")
+ROWS = [
+    " ".join((key_format, *traits))
+    for key_format in FORMATS
+    for count in range(len(TRAITS) + 1)
+    for traits in itertools.combinations(TRAITS, count)
+]
+SHORT_FORM = (
+    "rsa-PEM agent only",
+    "rsa-PEM passphrase agent only",
+    "rsa-PKCS8",
+    "ecdsa-PKCS8 only",
+    "ecdsa-PEM passphrase pub agent only",
+    "ed25519-RFC4716 passphrase agent only",
+    "ed25519-RFC4716 passphrase pub",
+)
+FAKE_AWS = """#!/bin/bash
+[ "$AWS_PROFILE $AWS_REGION ${{AWS_ACCESS_KEY_ID:+keys}}" = "{expected}" ] || exit 254
+exec 3<>/dev/tcp/127.0.0.1/{port}
+cat <&3 &
+exec cat >&3
+"""
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    server = prepared(tmp_path_factory.mktemp("server"))
+    keys = [make_key(server.folder / kind, kind) for kind in ("rsa", "ecdsa", "ed25519")]
+    server.authorized_keys.write_text("".join(f"{public(key)}\n" for key in keys))
+    with running(server):
+        yield server
+
+
+def write_config(folder: Path, server, key: Path, *options: str) -> Path:
+    config = folder / "ssh_config"
+    config.write_text(server.client_config("app1", *options).replace(str(server.user_key), str(key)))
+    return config
+
+
+def openssh_logs_in(config: Path) -> bool:
+    return subprocess.run(["ssh", "-F", config, "-oBatchMode=yes", "app1", "true"], capture_output=True).returncode == 0
+
+
+def way_of_login(config: Path, **context: str) -> type | None:
+    """Return the class of the host that hsmctl gets; None if the login is refused."""
+    hosts = HostConnections({"app1": SshAddress(host="app1")}, config, **context)
+    try:
+        with closing(hosts.connect("app1", time.monotonic() + 60)) as host:
+            return type(host)
+    except Denied:
+        return None
+
+
+@pytest.mark.parametrize(
+    "row", [pytest.param(row, marks=() if row in SHORT_FORM else pytest.mark.slow) for row in ROWS]
+)
+def test_a_key_works_exactly_where_it_does_for_openssh(row, server, tmp_path):
+    name, *traits = row.split()
+    kind, key_format = name.split("-")
+    original = server.folder / kind
+    key = shutil.copy(original, tmp_path / "key")
+    passphrase = "open sesame" if "passphrase" in traits else ""
+    subprocess.run(["ssh-keygen", "-qp", "-a1", "-m", key_format, "-N", passphrase, "-f", key], check=True)
+    if "pub" in traits:
+        shutil.copy(f"{original}.pub", f"{key}.pub")
+    agent_keys = [original] if "agent" in traits else []
+    only = "yes" if "only" in traits else "no"
+    with agent(tmp_path, *agent_keys) as socket:
+        config = write_config(tmp_path, server, key, f"IdentityAgent {socket}", f"IdentitiesOnly {only}")
+        assert way_of_login(config) is (SshHost if openssh_logs_in(config) else None)
+
+
+def test_openssh_takes_over_where_only_it_can_log_in(server, tmp_path):
+    wrong_keys = [make_key(tmp_path / f"wrong{number}") for number in range(5)]
+    with agent(tmp_path, *wrong_keys, server.folder / "ed25519") as socket:
+        config = write_config(tmp_path, server, tmp_path / "absent", f"IdentityAgent {socket}")
+        assert openssh_logs_in(config)
+        assert way_of_login(config) is ExecHost
+
+
+@pytest.mark.parametrize("instance_is_in", ["prod eu-central-1 ", "own us-west-2 keys"])
+def test_session_manager_reaches_the_account_of_the_context_or_of_the_shell(
+    instance_is_in, server, tmp_path, monkeypatch
+):
+    (tmp_path / "aws").write_text(FAKE_AWS.format(expected=instance_is_in, port=server.port))
+    (tmp_path / "aws").chmod(0o700)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("SHELL", "/bin/sh")
+    monkeypatch.setenv("AWS_PROFILE", "own")
+    monkeypatch.setenv("AWS_REGION", "us-west-2")
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "of-the-shell")
+    (proxy,) = re.findall("ProxyCommand aws .*", manual_text("client-hosts"))
+    config = write_config(tmp_path, server, server.folder / "ed25519", proxy, "IdentityAgent none")
+    assert way_of_login(config, profile="prod", region="eu-central-1") is SshHost
