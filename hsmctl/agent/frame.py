@@ -20,6 +20,8 @@ PRIVATE_CONFIGURATION = "HSMCTL_PRIVATE_CONFIGURATION"
 """The environment variable with a configuration that CloudHSM's library is to read instead of the host's."""
 PARAMETERS = "PKCS11_INIT_PARAMETERS"
 """The environment variable in which a local agent gets the parameters of C_Initialize, before the first frame."""
+LAB_PLACEHOLDER = "A placeholder of hsmctl's lab."
+"""How the text begins that a lab's client host has in place of CloudHSM's library."""
 
 ReadExactly = Callable[[int], bytes]
 """Returns exactly this many bytes; fewer only at the end of the stream."""

@@ -17,7 +17,7 @@ from typing import Any
 
 from hsmctl.agent.ckr import NOT_LOADED, Refused
 from hsmctl.agent.conversation import Conversation
-from hsmctl.agent.frame import ReadExactly
+from hsmctl.agent.frame import LAB_PLACEHOLDER, ReadExactly
 from hsmctl.agent.host_python import load_package
 from hsmctl.agent.inventory import Module, ModuleSession
 from hsmctl.agent.listing import LISTINGS
@@ -25,8 +25,6 @@ from hsmctl.agent.module_start import answer_requests, reserve_output, start_mod
 from hsmctl.agent.operations import OPERATIONS
 from hsmctl.agent.operations_object import WITHOUT_PACKAGE
 
-LAB_PLACEHOLDER = "A placeholder of hsmctl's lab."
-"""How the text begins that a lab's client host has in place of CloudHSM's library."""
 _GRACE_SECONDS = 3.0
 """How long a call into the library may go on once nobody waits for its result."""
 _hung_up = threading.Event()

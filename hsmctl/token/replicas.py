@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
@@ -20,10 +21,12 @@ from hsmctl.base.settings.hints import (
     NAME,
     PASSWORD_SOURCE,
     USER,
+    config_set,
     set_token,
     set_token_cluster,
 )
 from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
+from hsmctl.base.softhsm import find_softhsm
 from hsmctl.token.rules.replica import Replica
 
 LAB_PORT = 2223
@@ -125,11 +128,21 @@ def no_token_error(context: Context, cluster_id: str | None, missing: MissingSet
     reasons = [f"token {entry.name} belongs to {entry.cluster or 'no cluster'}" for entry in context.tokens]
     reasons.append(missing.why)
     if not cluster_id:
-        if not (names_aws(context) or context.clients):
-            reasons.append("for a token outside AWS, see hsmctl help keys")
-        return UsageError("cannot read keys", joined("; ", reasons), missing.fix)
+        fix = missing.fix
+        if not context.name or not (names_aws(context) or context.clients):
+            fix += "; or use a SoftHSM token of your own: " + _add_softhsm_command(context)
+        return UsageError("cannot read keys", joined("; ", reasons), fix)
     kind = Unreachable if context.tokens else UsageError
     return kind(f"cannot read the keys of {cluster_id}", joined("; ", reasons), missing.fix)
+
+
+def _add_softhsm_command(context: Context) -> Command:
+    """Return the command that adds this machine's SoftHSM. Only a context that it creates is allowed to change keys."""
+    library = find_softhsm(os.environ)
+    settings = {"tokens.softhsm.module": str(library) if library else FILE}
+    if context.name:
+        return config_set(settings)
+    return config_set({**settings, "read_only": "false"}, context="softhsm")
 
 
 def no_entry(cluster_id: str) -> MissingSetting:

@@ -1,7 +1,8 @@
 """The stand-in for hsmctl's agent with CloudHSM's PKCS#11 library: it passes the agent's requests on to an HSM.
 
 Like the library it reads cloudhsm-pkcs11.cfg, has one slot for each cluster, connects from the client host, and logs in
-on every HSM. It tells neither which HSM answers nor how many keys other users have.
+on every HSM. It tells neither which HSM answers nor how many keys other users have. For the client `local`,
+hsmctl runs it as `python -m hsmctl.lab.client.library LIBRARY`.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from hsmctl import __version__
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.frame import LIMIT, PROTOCOL, Malformed, read_frame, write_frame
 from hsmctl.agent.module_start import private_configuration, reserve_output
@@ -32,12 +34,15 @@ def stand_in(root: Path, header: Mapping[str, Any]) -> None:
     """Skip the agent's source code, and answer its requests until standard input ends."""
     limit_lifetime(header["seconds"])
     os.environ.update(header["environment"])
-    read_exactly = sys.stdin.buffer.read
-    read_exactly(sum(size for _, size in header["sources"]))
-    library = _Library(Installation(root), header["version"])
+    sys.stdin.buffer.read(sum(size for _, size in header["sources"]))
+    _answer_requests(root, header["version"])
+
+
+def _answer_requests(root: Path, version: str) -> None:
+    library = _Library(Installation(root), version)
     write = reserve_output()
     with suppress(Malformed, BrokenPipeError):
-        while (request := read_frame(read_exactly, LIMIT)) is not None:
+        while (request := read_frame(sys.stdin.buffer.read, LIMIT)) is not None:
             live_until_deadline(request)
             try:
                 for reply in library.answer(request):
@@ -113,3 +118,7 @@ class _Library:
 def _serial(connections: ClusterConnections) -> str:
     """The serial number of a slot. UNCONFIRMED: that it differs between clusters."""
     return hashlib.sha256(repr(connections.cluster.addresses).encode()).hexdigest()[:16]
+
+
+if __name__ == "__main__":
+    _answer_requests(Path(sys.argv[1]).resolve().parents[1], __version__)

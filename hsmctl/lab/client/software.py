@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hsmctl.agent.boot import BOOT, PYTHONS
-from hsmctl.agent.remote import LAB_PLACEHOLDER
+from hsmctl.agent.frame import LAB_PLACEHOLDER
 from hsmctl.lab.client.configuration_file import (
     CERTIFICATE_STORAGE,
     COMPONENTS,

@@ -21,7 +21,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Protocol
 
-from hsmctl.agent.frame import PARAMETERS
+from hsmctl.agent.frame import LAB_PLACEHOLDER, PARAMETERS
 from hsmctl.agent.nested_tls import connect
 from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError, reason
@@ -101,6 +101,7 @@ def _lab_source_address(host: str) -> str:
 
 AGENT = (sys.executable, "-P", "-m", "hsmctl.agent")
 """The agent's command. -P, so that a folder named hsmctl in the current directory is not run and given a PIN."""
+_LAB_AGENT = (sys.executable, "-P", "-m", "hsmctl.lab.client.library")
 
 
 def open_module(
@@ -108,8 +109,19 @@ def open_module(
 ) -> Channel:
     """Open a channel to a new child process that holds the module."""
     environment = {**os.environ, **address.environment, PARAMETERS: address.parameters}
+    if _is_lab_placeholder(address.path):
+        return _Child((*_LAB_AGENT, address.path), environment, deadline, grace)
     lock = private_folder(locks) / f"{_digest(address.path, environment)}.lock"
     return _Child((*command, address.path, str(lock)), environment, deadline, grace)
+
+
+def _is_lab_placeholder(path: str) -> bool:
+    """Say whether the file is a lab's library, which cannot be loaded because the lab compiles nothing."""
+    try:
+        with Path(path).open("rb") as library:
+            return library.read(len(LAB_PLACEHOLDER)) == LAB_PLACEHOLDER.encode()
+    except OSError:
+        return False
 
 
 def _digest(path: str, environment: Mapping[str, str]) -> str:
