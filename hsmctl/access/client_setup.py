@@ -293,7 +293,7 @@ class ClientSetups(Service):
         """The components that can be configured for the cluster.
 
         Raises:
-            Conflict: the cluster has no HSM, or a component is configured only for other clusters.
+            Conflict: the cluster has no HSM, or a component is damaged or configured only for other clusters.
         """
         if not expected_addresses(cluster.hsms, ()):
             raise Conflict(
@@ -302,6 +302,8 @@ class ClientSetups(Service):
                 Command("hsm add", cluster=SAME_CLUSTER),
             )
         for component in state.components:
+            if component.is_damaged and component.own_tool:
+                raise component.damage_on(state.host)
             configuration = component.configuration
             if configuration is None or not configuration.clusters:
                 continue

@@ -379,7 +379,9 @@ def _classify(hosts: _Hosts, state: ClientState, cluster: Cluster, owners: Owner
     if unmanaged := [own for own in own_entries if not own.component.own_tool]:
         hosts.unmanaged[state.host] = unmanaged
     for component in state.components:
-        if component.configuration is None:
+        if component.is_damaged:
+            hosts.unread[state.host] = component.damage_on(state.host)
+        elif component.configuration is None:
             hosts.unread[state.host] = HsmctlError(component.path, component.problem)
     cluster_ids = owners.clusters_of(state)
     may_serve = cluster.cluster_id in cluster_ids or (not cluster_ids and _configured_addresses(state))

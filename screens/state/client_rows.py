@@ -207,6 +207,8 @@ class ClientRow(NamedTuple):
         if self.reading and not self.reading.is_set_up and self.given:
             return self._command("add", "Set it up")
         for cluster, finding in self.problems:
+            if finding.what == "configuration" and not isinstance(finding.fix, Command):
+                return Fix(says=finding.fix)
             if finding.what in _FIXED_BY_HSMCTL and finding.what != OTHER_CLUSTER:
                 return self._command("fix", "Fix its configuration", cluster)
         if self.failed_probes or self.path_problems:

@@ -8,6 +8,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from support.command_run import hsmctl
+from support.world import World
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.clock import SystemClock
@@ -214,3 +216,16 @@ def test_windows_behind_exec_is_named(folder):
     entry = ClientEntry(name="win", exec=(str(folder / "cmd"),))
     with pytest.raises(Unreachable, match="win is a Windows host"):
         HostClients(HostConnections({}, commands={"win": entry.exec}), [entry], SystemClock()).look("win")
+
+
+@pytest.mark.parametrize("verb", ["check", "fix", "configure"])
+@pytest.mark.parametrize("text", ["", '{"clusters": "a\tb"}', "{}"])
+def test_a_damaged_file_is_to_be_corrected_and_no_tool_runs_on_it(folder: Path, verb: str, text: str) -> None:
+    (folder / "cloudhsm-cli.cfg").write_text(text)
+    world = World()
+    world.clients = clients(folder)
+    ran = hsmctl(world, "client", verb, "local", folder=folder)
+    printed = " ".join((ran.out + ran.err).split())
+    assert f"correct {folder}/cloudhsm-cli.cfg on local" in printed
+    assert "hsmctl client fix" not in printed
+    assert not (folder / "configured").exists()

@@ -296,7 +296,7 @@ def _with_configuration(component: Component, encoded: str) -> Component:
     except ValueError:
         return replace(component, problem="this user cannot read it")
     except Conflict as error:
-        return replace(component, problem=error.why)
+        return replace(component, problem=error.why, is_damaged=True)
 
 
 def _configured_clusters(components: Sequence[Component]) -> Iterator[ConfiguredCluster]:

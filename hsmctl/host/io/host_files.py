@@ -15,7 +15,7 @@ from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import printable
 from hsmctl.host.client_host import ClientHost, CommandResult
-from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
+from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster, DamagedConfiguration
 
 SECONDS = 30.0
 
@@ -117,15 +117,13 @@ def parse_configuration(path: str, text: str) -> ClientConfiguration:
     """Parse the configuration of a component. Unknown members are ignored.
 
     Raises:
-        Conflict: it is not JSON as the configure tool writes it.
+        DamagedConfiguration: it is not JSON as the configure tool writes it.
     """
     try:
         raw = json_document(text)
         clusters = tuple(_cluster(entry["cluster"]) for entry in raw["clusters"])
     except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise Conflict(
-            path, f"not a valid configuration file: {reading_fault(error)}", "run the configure tool again"
-        ) from error
+        raise DamagedConfiguration(path, f"not a valid configuration file: {reading_fault(error)}") from error
     modes = [_retry_mode(raw), *(_retry_mode(entry["cluster"]) for entry in raw["clusters"])]
     return ClientConfiguration(clusters=clusters, retry_mode=next(filter(None, modes), ""))
 

@@ -14,6 +14,7 @@ from pathlib import PurePosixPath
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
+from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.rules.probe import PORTS
@@ -54,6 +55,14 @@ TUNNEL = "tunnel"
 """The finding about a component that connects through a forwarded port."""
 AVAILABILITY = "availability check"
 MOST_SKEW = timedelta(seconds=60)
+
+
+class DamagedConfiguration(Conflict):
+    """A configuration cannot be parsed. The configure tools read it too, and hsmctl does not guess what it held."""
+
+    def __init__(self, file: str, why: str) -> None:
+        fix = f"correct {file} in an editor, or replace it with a copy from a working client host of the cluster"
+        super().__init__(file, why, fix)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,8 +113,14 @@ class Component:
     configuration: ClientConfiguration | None = None
     problem: str = ""
     """Why its configuration could not be read."""
+    is_damaged: bool = False
+    """Whether the file was read, and is not valid."""
     own_tool: bool = True
     """Whether a configure tool writes this file. None does for the file that CLOUDHSM_CONFIG_FILENAME names."""
+
+    def damage_on(self, host: str) -> DamagedConfiguration:
+        """Return the error for a component that `is_damaged`."""
+        return DamagedConfiguration(f"{self.path} on {host}", self.problem)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -200,7 +215,8 @@ def _check_component(
     if not component.own_tool:
         configure = f"no configure tool manages {component.path}; edit it by hand"
     if component.configuration is None:
-        yield "configuration", FindingLevel.BAD, component.problem, configure
+        fix = component.damage_on(state.host).hint if component.is_damaged else configure
+        yield "configuration", FindingLevel.BAD, component.problem, fix
         return
     entry = component.configuration.of(expected.cluster_id)
     if entry is None:
