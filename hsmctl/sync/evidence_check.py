@@ -19,7 +19,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.change.rules.operation import operations
-from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.io.audit_log import readable_logs
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
 from hsmctl.cluster.safety_checks import UNHEALTHY
@@ -136,7 +136,13 @@ class EvidenceChecks(Service):
             parts[EvidenceLevel.HOST] = lambda: self._host(
                 description, levels, host, host_deadline, may_prompt=may_prompt, absent_users=absent_users
             )
+        began = self.clock.now()
         evidence = _joined(description, self._read(parts, host_deadline))
+        if evidence.key_scope and evidence.key_scope.rests_on_count:
+            has_uncounted_key = self.use(KeyListings).has_uncounted_key(
+                cluster.cluster_id, evidence.series[KEY_METRIC], evidence.keys or (), began, deadline
+            )
+            evidence = replace(evidence, has_uncounted_key=has_uncounted_key)
         if EvidenceLevel.CONTROL in levels and _seems_silent(evidence):
             evidence = self._with_more(lambda so_far: _with_health(so_far, metrics), evidence, deadline)
         report = judge(replace(evidence, at=self.clock.now()))
@@ -305,19 +311,7 @@ class EvidenceChecks(Service):
     def _logs_between(
         self, cluster_id: str, hsm_ids: Sequence[str], start: datetime, end: datetime, deadline: float | None
     ) -> Mapping[str, Sequence[AuditEntry]]:
-        audit = self.use(AwsAuditLog)
-        until = self._until(deadline)
-
-        def read(hsm_id: str) -> Sequence[AuditEntry]:
-            return audit.entries(cluster_id, hsm_id, start, end).entries
-
-        logs = {}
-        for hsm_id, outcome in each(hsm_ids, read, clock=self.clock, deadline=until):
-            if isinstance(outcome, Ok):
-                logs[hsm_id] = outcome.value
-            else:
-                _logger.info("the audit log of %s was not read: %s", hsm_id, outcome.error)
-        return dict(sorted(logs.items()))
+        return readable_logs(self.connection, cluster_id, hsm_ids, start, end, self._until(deadline))
 
     def check_policies(self, cluster: Cluster) -> CoverageReport:
         """Judge users and policies without asking for a password, and store their problems for the other commands."""

@@ -8,15 +8,17 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.metrics import Samples
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, late, within
+from hsmctl.cluster.io.audit_log import readable_logs
 from hsmctl.cluster.rules.count_gaps import latest, recent
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
@@ -25,6 +27,7 @@ from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.evidence.key_events import has_unlisted_key
 from hsmctl.sync.rules.key_count import KeyCount, keeps_changing
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
@@ -85,7 +88,7 @@ class KeyListings(Service):
         with self.connection.console.open(cluster.cluster_id, host) as console:
             logins = self.logins(cluster.cluster_id, console.users(), may_prompt=may_prompt, first=first, only=only)
             listing = self.through(console, logins, deadline=deadline)
-        return replace(listing, count=self.count(cluster, metrics, deadline))
+        return replace(listing, count=self.count(cluster, metrics, deadline, listing))
 
     def logins(
         self,
@@ -183,17 +186,48 @@ class KeyListings(Service):
                 listing = listing.with_error(user, outcome.value.later_error)
         return listing
 
-    def count(self, cluster: Cluster, metrics: RecentMetrics | None = None, deadline: float | None = None) -> KeyCount:
-        """AWS's count of token keys; unknown unless every ACTIVE HSM has a recent one."""
+    def count(
+        self,
+        cluster: Cluster,
+        metrics: RecentMetrics | None = None,
+        deadline: float | None = None,
+        listing: ClusterKeyListing | None = None,
+    ) -> KeyCount:
+        """AWS's count of token keys, to go with a listing; unknown unless every ACTIVE HSM has a recent one."""
         hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         read = partial((metrics or RecentMetrics(self.connection, [cluster])).samples, KEY_METRIC, hsm_ids)
+        try:
+            samples = within(read, "CloudWatch", clock=self.clock, deadline=self._count_deadline(deadline))
+        except HsmctlError:
+            return KeyCount()
+        now = self.clock.now()
+        counts = latest(recent(samples, now))
+        if not counts or len(counts) != len(hsm_ids):
+            return KeyCount()
+        count = KeyCount(max(counts.values()), keeps_changing(samples.values()))
+        if count.is_changing or (listing and not replace(listing, count=count).scope.rests_on_count):
+            return count
+        keys = listing.keys if listing else ()
+        return replace(count, is_changing=self.has_uncounted_key(cluster.cluster_id, samples, keys, now, deadline))
+
+    def has_uncounted_key(
+        self,
+        cluster_id: str,
+        samples: Samples,
+        keys: Sequence[ReportedKey],
+        listed_at: datetime,
+        deadline: float | None,
+    ) -> bool:
+        """Whether the audit logs show a key that is newer than the last counts, and none of the listed keys."""
+        counted_at = min(values[-1].at for values in samples.values())
+        logs = readable_logs(
+            self.connection, cluster_id, tuple(samples), counted_at, self.clock.now(), self._count_deadline(deadline)
+        )
+        return has_unlisted_key(logs, keys, listed_at)
+
+    def _count_deadline(self, deadline: float | None) -> float:
         until = self.clock.monotonic() + _COUNT_SECONDS
-        with suppress(HsmctlError):
-            samples = within(read, "CloudWatch", clock=self.clock, deadline=min(until, deadline or until))
-            counts = latest(recent(samples, self.clock.now()))
-            if counts and len(counts) == len(hsm_ids):
-                return KeyCount(max(counts.values()), keeps_changing(samples.values()))
-        return KeyCount()
+        return min(until, deadline or until)
 
     def _skipped(
         self, cluster_id: str, name: str, *, is_named: bool, may_prompt: bool, only: Collection[str] | None

@@ -22,7 +22,8 @@ from hsmctl.cluster.rules.hsm_steps import deletions_from
 from hsmctl.cluster.rules.safety_checks import awaiting_new_counts, has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
-from hsmctl.host.rules.user import HsmUser
+from hsmctl.host.rules.user import KMS_USER, HsmUser
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Finding, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
@@ -156,17 +157,25 @@ class _Search:
         ]
         if self._lists_keys and not self._failure:  # only the counts can show a key that nobody lists
             self._failure = report.evidence.failures.get(EvidenceLevel.CONTROL, "")
+        owners_to_list = self._owners_to_list(at_risk, copies, report.evidence)
         return RemovalRisks(
             copies=tuple(dict.fromkeys(copies)),
             basis=self._basis(report),
             failure=self._failure,
             unlisted_owners=report.evidence.unlisted_owners,
-            owners_to_list=self._owners_to_list(at_risk, copies, report.evidence),
+            owners_to_list=owners_to_list,
             obstacle=self._obstacle,
             rests_on_counts=report.evidence.keys is None or bool(report.evidence.unlisted_owners),
             may_hide_loss=self._may_hide_loss(report.evidence),
-            listing_fix=next((other.fix for other in report.evidence.unlisted if other.fix), ""),
+            password_command=self._password_command(owners_to_list or report.evidence.unlisted_owners),
         )
+
+    def _password_command(self, owners: Collection[str]) -> str:
+        """Empty if no password would help: KMS keeps its own, and the check lists keys only with a first user."""
+        users = sorted({*owners} - {KMS_USER})
+        if not users or not self._service.connection.context_of(self._cluster).user:
+            return ""
+        return self._service.use(PasswordPlaces).missing_place_command(self._cluster.cluster_id, *users)
 
     def _may_hide_loss(self, evidence: ClusterEvidence) -> bool:
         """Counts vouch for keys that nobody lists only while they are equal and no key comes or goes."""

@@ -128,7 +128,7 @@ class ReplicaCliChecks(Service):
         made_at = self._new_keys(cluster, cluster_listing, by_hsm, memory, deadline)
         listing = replace(run.left_out, keys=tuple(cluster_listing.keys.values()), listed_by=scope.users)
         if listing.unlisted:
-            listing = replace(listing, count=self.use(KeyListings).count(cluster, deadline=deadline))
+            listing = replace(listing, count=self.use(KeyListings).count(cluster, deadline=deadline, listing=listing))
         return replace(report, scope=scope, reads=len(logins) * reads), made_at, run.listed_keys(by_hsm), listing
 
     def _new_keys(

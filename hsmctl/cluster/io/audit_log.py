@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import logging
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any
 
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.evidence import Ok
+from hsmctl.base.fanout import each
 from hsmctl.cluster.rules.audit_log import AuditEntry, entry
-from hsmctl.connection import Service
+from hsmctl.connection import Connection, Service
+
+_logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +94,24 @@ class AwsAuditLog(Service):
                 request["nextToken"] = page["nextToken"]
         entries = [event for event in parsed_events if event is not None]
         return AuditLogEntries(entries=entries, unreadable=len(parsed_events) - len(entries))
+
+
+def readable_logs(
+    connection: Connection, cluster_id: str, hsm_ids: Sequence[str], since: datetime, until: datetime, deadline: float
+) -> Mapping[str, Sequence[AuditEntry]]:
+    """The entries of those HSMs whose logs can be read by the deadline, a monotonic time."""
+    audit = connection.use(AwsAuditLog)
+
+    def read(hsm_id: str) -> Sequence[AuditEntry]:
+        return audit.entries(cluster_id, hsm_id, since, until).entries
+
+    logs = {}
+    for hsm_id, outcome in each(hsm_ids, read, clock=connection.clock, deadline=deadline):
+        if isinstance(outcome, Ok):
+            logs[hsm_id] = outcome.value
+        else:
+            _logger.info("the audit log of %s was not read: %s", hsm_id, outcome.error)
+    return dict(sorted(logs.items()))
 
 
 def _group(cluster_id: str) -> str:

@@ -86,6 +86,11 @@ class KeyScope:
         return tuple(other.user for other in self.unlisted or ())
 
     @property
+    def rests_on_count(self) -> bool:
+        """Whether only AWS's count says that the other users have no keys."""
+        return self.complete and self.unlisted != ()
+
+    @property
     def open_users(self) -> tuple[str, ...]:
         """Those of them who may have keys that are not covered."""
         return () if self.complete else self.unlisted_users

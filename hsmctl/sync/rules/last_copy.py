@@ -17,7 +17,6 @@ from urllib.parse import quote
 
 from hsmctl.base.command import SAME_CLUSTER, Command, joined, waive
 from hsmctl.base.evidence import Grade
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
 from hsmctl.base.text_format import counted, instant, printable, some
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
@@ -88,8 +87,8 @@ class RemovalRisks:
     """Whether there may be keys that only the counts show."""
     may_hide_loss: bool = False
     """Whether the counts cannot rule out that such a key is only on the HSMs that are removed."""
-    listing_fix: str = ""
-    """How to let hsmctl list more keys."""
+    password_command: str = ""
+    """The command that says where the passwords of `owners_to_list` are, or else those of the unlisted owners."""
 
 
 def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
@@ -306,11 +305,13 @@ def unseen_loss_warnings(risks: RemovalRisks) -> Iterator[str]:
     if not risks.may_hide_loss:
         return
     owners = printable(", ".join(sorted(risks.unlisted_owners))) or "any crypto user"
-    fix = risks.listing_fix or "set up a client host and stored passwords: " + Command("config setup", cluster=None)
+    fix = "set up a client host and stored passwords: " + Command("config setup", cluster=None)
     if risks.unlisted_owners == (KMS_USER,):
         fix = "wait until no key has been created or deleted for an hour"
     elif risks.failure:
         fix = "fix what " + Command("sync check", cluster=SAME_CLUSTER) + " reports"
+    elif risks.password_command:
+        fix = "say where their passwords are stored: " + risks.password_command
     yield (
         f"keys of {owners} that no remaining HSM has would be lost: they were not listed, and the counts are not"
         " steady enough to rule that out. To be sure, " + fix
@@ -356,9 +357,8 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     if any(copy.is_unlisted for copy in risks.copies):
         yield "try again in 5 minutes, if the listed keys have only just gone missing"
     if not all(copy.is_user for copy in risks.copies):
-        if risks.owners_to_list:
-            places = {f"passwords.{user}": PASSWORD_SOURCE for user in sorted(risks.owners_to_list)[:_MOST_NAMED]}
-            yield f"let hsmctl list the keys of {some(risks.owners_to_list)} (" + config_set(places) + ")"
+        if risks.owners_to_list and risks.password_command:
+            yield f"let hsmctl list the keys of {some(risks.owners_to_list)} (" + risks.password_command + ")"
         if risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
         yield "ask AWS Support (" + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"}) + ")"

@@ -13,10 +13,11 @@ from typing import Any
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Ok
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.safety_checks import LAST_COPY_WAIVER, Removal, most_keys_remain
+from hsmctl.cluster.rules.safety_checks import Removal, most_keys_remain
 from hsmctl.state.rules.observation import RECENT, Method, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence

@@ -300,6 +300,8 @@ class ClusterEvidence:
     """The latest CloudWatch values by metric and HSM; of one minute, if the HSMs have one in common."""
     series: Mapping[str, Samples] = field(default_factory=dict)
     """All values that were read, by metric."""
+    has_uncounted_key: bool = False
+    """Whether the audit logs show a key that is newer than the counts, and was not listed."""
     host: str = ""
     has_other_hosts: bool = False
     """Whether the cluster has more than one client host."""
@@ -361,7 +363,8 @@ class ClusterEvidence:
         counts = self.counts.get(KEY_METRIC, {})
         count = KeyCount()
         if counts and counts.keys() >= {*self.active}:
-            count = KeyCount(max(counts.values()), keeps_changing(self.series.get(KEY_METRIC, {}).values()))
+            is_changing = self.has_uncounted_key or keeps_changing(self.series.get(KEY_METRIC, {}).values())
+            count = KeyCount(max(counts.values()), is_changing)
         listed_keys = sum(key.token for key in self.keys)
         return KeyScope.of(listed_keys, self.as_users, self.unlisted, count.beside(listed_keys))
 
