@@ -217,6 +217,7 @@ class Drills(Service):
             what=f"the account's quota allows {counted(more, 'more HSM')}",
             problem="the account's HSM quota is reached",
             holds=quota.documented or used + more <= quota.value,
+            unknown=quota.documented,
             why=f"{used} of {quota.value} HSMs ({whose})",
             fix=MORE_QUOTA,
         )

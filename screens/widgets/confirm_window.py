@@ -494,6 +494,8 @@ class ConfirmWindow(Window[Plan | None]):
         self._shown_at = monotonic()
         if self._failed:
             self._say(Mark.ATTENTION, f"Checked again: {counted(len(self._failed), 'check')} still failed")
+        elif any(check.is_partial for check in plan_text.checks_of(self._plan)):
+            self._say(Mark.UNREADABLE, "Checked again: no check failed, but some were made only in part")
         else:
             self._say(Mark.REPORTED, "Checked again: all checks passed")
 

@@ -121,6 +121,7 @@ def quota_check(cluster_count: int, quota: Quota) -> Precondition:
         what="the account's quota allows one more cluster",
         problem="the account's cluster quota is reached",
         holds=quota.documented or cluster_count < quota.value,
+        unknown=quota.documented,
         why=f"{cluster_count} of {quota.value} clusters ({origin})",
         fix="request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
     )
