@@ -7,7 +7,7 @@ from functools import lru_cache
 
 import pytest
 from support.advice.incident import follow_incident
-from support.advice.scenes import NO_SINGLE_READING
+from support.advice.scenes import NO_SINGLE_READING, STRICT_CLIENTS
 from support.advice.two_clusters import two_clusters
 
 from hsmctl.lab.faults.fault import KINDS
@@ -30,6 +30,7 @@ BESIDE = {
     "hsm-stuck": "node-down",
     "hsm-failed": "node-down",
     "clone-source": "key-missing",
+    "client-strict-list": "key-missing",
     NO_SINGLE_READING: "key-missing",
 }
 """Faults that show only during the repair of another."""
@@ -79,6 +80,11 @@ def test_pairs_of_faults(lab_on, steps_by_ending, request, number):
     faults = random.Random(request.config.getoption("--seed")).sample(pairs, PAIRS)[number]
     follower = follow_each_side(lab_on("peering"), faults)
     steps_by_ending[f"pairs {follower.ending}"]["+".join(faults)] = len(follower.steps)
+
+
+@pytest.mark.parametrize("client", STRICT_CLIENTS)
+def test_a_key_is_repaired_although_its_user_cannot_list_any(lab_on, client):
+    follow_each_side(lab_on("peering"), [client, "key-missing"])
 
 
 @pytest.mark.parametrize(

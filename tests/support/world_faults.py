@@ -224,6 +224,7 @@ FAULTS: dict[str, Fault] = {
     "quorum-expired": _nothing,
     "anchor-missing": _anchor,
     "mtls-demanded": _mtls,
+    "client-strict-list": lambda world: None,
     "client-stale": _stale,
     "client-ca": _other_ca,
     "certificate-wrong": lambda world: _lose(world, SICK),

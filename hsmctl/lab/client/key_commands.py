@@ -22,6 +22,10 @@ from hsmctl.lab.client.session import ToolSession
 PAGE = 10
 NEEDED = 2
 UNAVAILABLE = "Cannot perform the requested key operation as the key must be available on at least 2 HSMs"
+_NAMED_UNAVAILABLE = (
+    "Key {} does not meet the availability requirements - "
+    "The key must be available on at least 2 HSMs before being used"
+)
 Said = list[Mapping[str, Any]]
 """The entries for one key, from each HSM that has it."""
 Found = dict[str, Said]
@@ -41,6 +45,10 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
     if not start or cluster.last_listing[0] != (groups, filters, login_of):
         cluster.last_listing = (groups, filters, login_of), find_keys(cluster, filters, groups)
     found = cluster.last_listing[1]
+    if session.strict_list:
+        for reference, said in found.items():
+            message = _NAMED_UNAVAILABLE.format(int(reference, 16)) if session.strict_list == "named" else UNAVAILABLE
+            check_availability(session, cluster, said, message)
     chosen = list(found)[start : start + _number(asked, "max-items", PAGE)]
     verbose = asked.typed("verbose") and login_of is not None and login_of.role != "admin"
     shown = collect_keys(cluster, groups, full=True, references=chosen) if verbose and chosen else found
@@ -163,14 +171,16 @@ def key_entry(reference: str, said: Said, of: int, *, full: bool) -> dict[str, o
     return {"key-reference": reference, "key-info": _key_info(said, of), "attributes": attributes}
 
 
-def check_availability(session: ToolSession, cluster: ClusterConnections, said: Said | None = None) -> None:
+def check_availability(
+    session: ToolSession, cluster: ClusterConnections, said: Said | None = None, message: str = UNAVAILABLE
+) -> None:
     """Check that a key is available on at least two HSMs, unless the client is configured without this check."""
     there = len(cluster.hsms) if said is None else min(len(said), len(cluster.hsms))
     login_of = session.login_of(cluster)
     admin = login_of is not None and login_of.role == "admin"
     if cluster.cluster.availability_check and there < NEEDED and not admin:
         time.sleep(session.availability_seconds)
-        raise CommandError(UNAVAILABLE)
+        raise CommandError(message)
 
 
 def ask_one(cluster: ClusterConnections, op: str, **args: object) -> Mapping[str, Any]:

@@ -60,6 +60,8 @@ class ToolSession:
         """
         # The libraries of SDK 5 read this variable; for cloudhsm-cli that is UNCONFIRMED.
         file = self.environ.get("CLOUDHSM_CONFIG_FILENAME") or self.installation.configuration("cli")
+        if self._settings.get("fixed_configuration"):
+            file = self.installation.configuration("cli")
         wanted = select_cluster(read(Path(file)), cluster_id or self.cluster_id)
         name = wanted.cluster_id or ""
         if name in self._connected and not self._connected[name].hsms:
@@ -162,6 +164,11 @@ class ToolSession:
     def availability_seconds(self) -> float:
         """The waiting time of a failed key availability check; the real client needs 87 s, the lab less."""
         return float(self._settings.get("availability_seconds", AVAILABILITY_SECONDS))
+
+    @property
+    def strict_list(self) -> str:
+        """Whether a key on one of several HSMs fails `key list` (UNCONFIRMED), with the key `named` or `unnamed`."""
+        return str(self._settings.get("strict_list", ""))
 
     @property
     def members_missing(self) -> str:

@@ -1,4 +1,4 @@
-"""Faults of the client host: a configuration with outdated HSM addresses, or the certificate of another CA.
+"""Faults of the client host: outdated HSM addresses, the certificate of another CA, or a stricter cloudhsm-cli.
 
 Clearing restores the previous file, unless the client was configured again in the meantime.
 """
@@ -38,7 +38,12 @@ class ClientFaults:
 
     def prepare(self, fault: Fault) -> Fault:
         """Determine the changes of the client's files."""
-        files = self._outdated(fault.hsm) if fault.name == "client-stale" else self._other_ca()
+        if fault.name == "client-stale":
+            files = self._outdated(fault.hsm)
+        elif fault.name == "client-ca":
+            files = self._other_ca()
+        else:
+            files = self._strict_listing()
         if all(before == after for before, after in files.values()):
             raise Conflict(f"cannot inject {fault.name}", "it would change nothing", "choose another fault")
         return replace(fault, detail={"files": files})
@@ -70,6 +75,15 @@ class ClientFaults:
             entry["servers"] = [{**each, NO_DISCOVERY: True} for each in server_entries(left or [gone])]
             files[str(path.relative_to(self.installation.root))] = (before, json.dumps(document, indent=2) + "\n")
         return files
+
+    def _strict_listing(self) -> Files:
+        """The settings of the emulation with the stricter reading of the key availability check."""
+        path = self.installation.etc / "lab.json"
+        if not path.exists():
+            path.write_text("{}")
+        before = path.read_text()
+        after = json.dumps({"strict_list": "named"} | json.loads(before))
+        return {str(path.relative_to(self.installation.root)): (before, after)}
 
     def _other_ca(self) -> Files:
         """Another CA's certificate."""

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 
 from support.advice.follower import CHECKS, Follower
-from support.advice.scenes import NO_SINGLE_READING, SCENES, Scene
+from support.advice.scenes import NO_SINGLE_READING, SCENES, STRICT_CLIENTS, Scene
 from support.advice.truth import Truth, rule_of_app1
 from support.advice.two_clusters import TwoClusters
 from support.forked_runs import shell
@@ -59,6 +60,9 @@ def _inject(lab: TwoClusters, name: str, hsm_id: str) -> None:
         python.parent.mkdir(exist_ok=True)
         python.write_text("#!/bin/sh\nexit 127\n")
         python.chmod(0o700)
+        return
+    if name in STRICT_CLIENTS:
+        (lab.files.client / "opt/cloudhsm/etc/lab.json").write_text(json.dumps(STRICT_CLIENTS[name]))
         return
     if name == "net-group":  # the groups of this lab have only real rules
         rule = rule_of_app1(lab)

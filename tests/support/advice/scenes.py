@@ -6,6 +6,11 @@ from dataclasses import dataclass
 
 NO_SINGLE_READING = "no-single-reading"
 """No fault of the lab: the host cannot read single HSMs, and a crypto user's keys cannot be listed."""
+STRICT_CLIENTS = {
+    f"strict-{wording}": {"strict_list": wording, "fixed_configuration": True, "availability_seconds": 0}
+    for wording in ("named", "unnamed")
+}
+"""Settings of a cloudhsm-cli that refuses a whole listing for one key, and takes no other configuration."""
 
 
 @dataclass(frozen=True, kw_only=True)
