@@ -303,6 +303,8 @@ def _templates(args: Mapping[str, Any]) -> tuple[Template, Template]:
         raise Refused("CKR_ARGUMENTS_BAD", "extractable must be true or false")
     public: Template = {Attribute.LABEL: label, Attribute.ID: key_id, Attribute.PRIVATE: True}
     secret: Template = {**public, Attribute.SENSITIVE: True, Attribute.EXTRACTABLE: extractable}
+    if "public_label" in args:
+        public[Attribute.LABEL] = bytes_argument(args, "public_label")
     told = args.get("attributes") or {}
     if told and told.get("secret") is None:
         return {**public, **template(told.get("public") or {})}, {**secret, **template(told.get("private") or {})}

@@ -29,7 +29,6 @@ from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.io.certificates import alternative_names
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.subjects import parse_subject
-from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.issuing import CertificateOrder
 from hsmctl.token.rules.key import Key, ObjectClass, text
@@ -140,8 +139,9 @@ class KeyPlanner:
         """A new key; or the one that an earlier run created, so that the same command can be repeated."""
         label = f"{integration.name}-{kind}"
         if all(identity.label != label.encode() for identity in self.hsm.listed):
-            self.connection.use(KeyProblems).check_label(self.hsm.replicas[0], ObjectClass.PRIVATE, label.encode())
-            return ServiceKey(label=label, key_id=secrets.token_hex(8), algorithm=KEY_TYPES[kind])
+            key = ServiceKey(label=label, key_id=secrets.token_hex(8), algorithm=KEY_TYPES[kind])
+            self.hsm.check_label(key)
+            return key
         key = self._named(integration, label)
         if key.algorithm != KEY_TYPES[kind]:
             raise Conflict(f"label {label} is already in use", f"that key is {key.algorithm}", "name a key with --key")

@@ -27,6 +27,7 @@ from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_references import KeyReferences
 from hsmctl.key.keys import Keys
+from hsmctl.key.labels import KeyLabels
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
@@ -164,6 +165,10 @@ class ServiceKeys:
     def public_key(self, key: ServiceKey) -> str:
         """The public key as the HSM gives it, PEM."""
         return self.certificates.public(self.replicas, name_of(key), seconds=SECONDS)[1].decode()
+
+    def check_label(self, key: ServiceKey) -> None:
+        """Refuse the label of a new key if a missing key of the service's user has it."""
+        self._as_user.use(KeyLabels).check(self.replicas[0], [key.identity])
 
     def generate(self, key: ServiceKey) -> None:
         """Create a key pair that can only sign and cannot be exported."""

@@ -18,7 +18,6 @@ from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.key.cluster_keys import matching, token_fingerprint
 from hsmctl.key.keys import Keys, Listing
 from hsmctl.key.rules.all_keys import AllKeys
@@ -163,7 +162,7 @@ def _joined(own_keys: Sequence[Key], user: str, reported: ClusterKeyListing) -> 
         is_seen = reported.lister[report.reference] == user
         if user not in reported.listed_by:  # cloudhsm-cli has failed for this user
             is_seen = report.is_visible_to(user) and as_key(report).identity in own_identities
-        elif is_seen and report.coverage == INCONSISTENT and not report.differing:
+        elif is_seen and report.is_on_some_hsms:
             is_seen = reported_identity(report) in own_identities  # the token may have asked an HSM that lacks it
         if is_seen:
             seen_reports.append(report)

@@ -24,6 +24,7 @@ from hsmctl.key.key_pairs import (
     known_public_key,
     named_alike,
     own_public_key,
+    public_fingerprints,
     public_key_of,
     shown_public_key,
     signer,
@@ -32,8 +33,9 @@ from hsmctl.key.key_pairs import (
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import CertificateFacts, Imported, Subject
-from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_pairs import KeyGroup, group_of, group_pairs
+from hsmctl.token.rules.key_name import KeyName, label_naming
+from hsmctl.token.rules.key_pairs import group_of, group_pairs
+from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
@@ -216,25 +218,27 @@ class KeyCertificates(Service):
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
-    def exported(self, replicas: Sequence[Replica], name: KeyName, encoding: str, *, seconds: float) -> bytes:
-        """The certificate with this name, or the current one of the key with this name, as pem or der.
+    def export(
+        self, replicas: Sequence[Replica], name: KeyName, encoding: str, *, seconds: float
+    ) -> tuple[bytes, tuple[str, ...]]:
+        """The certificate with this name, or the current one of the key with this name, as pem or der; and warnings.
 
         Raises:
             Conflict: The name matches neither, or the key has no certificate.
         """
 
-        def look(replica: Replica, token: Token) -> bytes:
+        def look(replica: Replica, token: Token) -> tuple[bytes, tuple[str, ...]]:
             key = find_one(token, name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
             if key.identity.object_class is ObjectClass.CERTIFICATE:
-                return KeyFormats().public(key, token.objects.values(key), encoding)
-            stored = self.stored_for(
-                replica,
-                token,
-                key,
-                Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": name.text}),
-            )
+                values = token.objects.values(key)
+                return KeyFormats().public(key, values, encoding), renewal_warnings(
+                    token, key, values.get("value", b"")
+                )
+            store = Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": name.text})
+            stored = self.stored_for(replica, token, key, store)
             der = bytes(self.own_certificate(token, key, stored).template["value"])
-            return der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
+            data = der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
+            return data, renewal_warnings(token, key, der)
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
@@ -252,6 +256,33 @@ class KeyCertificates(Service):
         """Orders certificates: those that have begun before those that have not, and then by their expiry."""
         facts = certificate_facts(bytes(certificate.template["value"]))
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
+
+
+def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
+    """A warning for each stored certificate of the same key that begins or ends after that of `named`."""
+    public_key = certified_key(der)
+    if not public_key:
+        return ()
+    facts = certificate_facts(der)
+    certificates = token.objects.find({"class": 1})
+    warnings = []
+    for other in certificates:
+        # CloudHSM allows only ten reads a second, so the certificates with another key's id are not read.
+        has_other_id = named.identity.key_id and other.identity.key_id not in (b"", named.identity.key_id)
+        if other == named or has_other_id:
+            continue
+        other_der = token.objects.values(other).get("value", b"")
+        if certified_key(other_der) != public_key:
+            continue
+        renewed = certificate_facts(other_der)
+        if renewed.not_before > facts.not_before or renewed.not_after > facts.not_after:
+            name = label_naming(other, certificates) or exact_uris(certificates)(other)
+            warnings.append(
+                f"this certificate expires on {facts.not_after[:10]}, and its key also has {other.identity}, valid "
+                f"from {renewed.not_before[:10]} to {renewed.not_after[:10]}: "
+                + Command("key cert export", name, cluster=SAME_CLUSTER)
+            )
+    return tuple(warnings)
 
 
 def _stored(token: Token, key: Key, private_fingerprints: Callable[[], set[bytes]]) -> StoredCertificate:
@@ -274,16 +305,7 @@ def _private_fingerprints(token: Token) -> set[bytes]:
     """The fingerprints of the public keys whose private keys are on the token."""
     groups = group_pairs(token.inventory().keys)
     pairs = (group for group in groups if group.key.identity.object_class is ObjectClass.PRIVATE)
-    return {fingerprint for pair in pairs for fingerprint in _public_fingerprints(pair)}
-
-
-def _public_fingerprints(pair: KeyGroup) -> set[bytes]:
-    """What the listing shows of a pair's public key; of several candidates for it, nothing."""
-    halves = [pair.key]
-    if len(pair.public) == 1:
-        halves += pair.public
-    fingerprints = {half.material.digest for half in halves if half.material}
-    return (fingerprints | {pair.key.pair_hint}) - {b""}
+    return {fingerprint for pair in pairs for fingerprint in public_fingerprints(pair)}
 
 
 def _certificates_of(token: Token, key: Key) -> list[Key]:
@@ -292,7 +314,7 @@ def _certificates_of(token: Token, key: Key) -> list[Key]:
     if named:
         return named
     keys = token.inventory().keys
-    fingerprints = _public_fingerprints(group_of(key, keys))
+    fingerprints = public_fingerprints(group_of(key, keys))
     certificates = (other for other in keys if other.identity.object_class is ObjectClass.CERTIFICATE)
     return [other for other in certificates if token_fingerprint(shown_public_key(token, other)) in fingerprints]
 

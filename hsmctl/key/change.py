@@ -31,7 +31,8 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import ClusterAttributes
 from hsmctl.key.cluster_keys import ClusterKeys
-from hsmctl.key.key_problems import KeyProblems, cluster_of
+from hsmctl.key.key_problems import cluster_of
+from hsmctl.key.labels import KeyLabels
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
@@ -262,11 +263,13 @@ class KeyChange(Service):
             _shared_label_warning(wanted, chosen, keys),
             _unchanged_halves(unchanged_halves, "not changed"),
         )
-        label_checks: tuple[Precondition, ...] = ()
-        if isinstance(label := wanted.get("label"), bytes):
-            label_checks = self.label_checks(replica, [(key.identity.object_class, label) for key in changed])
+        if isinstance(label := wanted.get("label"), bytes) and not all(map(_is_certificate, changed)):
+            check_can_rename_to(replica, label)
         plan = self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
-        return replace(plan, preconditions=(*label_checks, *plan.preconditions))
+        if "label" not in wanted or not all(check.met for check in plan.preconditions):
+            return plan
+        kept = self.use(KeyLabels).failures(replica, [identity_after(key.identity, wanted) for key in changed])
+        return replace(plan, preconditions=(*kept, *plan.preconditions))
 
     def plan_rename(self, scope: ChangeScope, choose: ChooseKeys, label: bytes, *, seconds: float) -> Plan:
         """As `plan_set`, with a warning if a user that the key is shared with has another key with the label."""
@@ -298,17 +301,6 @@ class KeyChange(Service):
         except HsmctlError as error:
             _logger.warning("could not check who owns and shares %s: %s", _count_or_name(keys), error)
             return ()
-
-    def label_checks(self, replica: Replica, labels: Sequence[tuple[ObjectClass, bytes]]) -> tuple[Precondition, ...]:
-        """The failed checks of labels that objects of these classes are to get by renaming.
-
-        Raises:
-            UsageError: cloudhsm-cli cannot be given a label.
-        """
-        for object_class, label in labels:
-            if replica.cluster_id and object_class is not ObjectClass.CERTIFICATE:
-                cli_label(label)
-        return self.use(KeyProblems).kept_labels(cluster_of(replica), labels)
 
     def make_plan(
         self,
@@ -546,6 +538,12 @@ class KeyChange(Service):
         """The object as the token lists it, or None."""
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
             return _same_on(token, key)
+
+
+def check_can_rename_to(replica: Replica, label: bytes) -> None:
+    """Raise UsageError if cloudhsm-cli, which renames the keys of a cluster, cannot be given this label."""
+    if replica.cluster_id:
+        cli_label(label)
 
 
 def _same_on(token: Token, key: Key) -> Key | None:

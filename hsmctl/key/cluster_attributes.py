@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, after_change
@@ -22,14 +23,19 @@ from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, HsmUser, Role
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference, matching, reports_for
+from hsmctl.key.labels import keys_with_labels
 from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
+from hsmctl.key.rules.labels import labels_of_uneven_keys
 from hsmctl.key.rules.share_checks import approval_checks, key_approvers, owner_checks
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
 
 
 class ClusterAttributes(Service):
@@ -70,13 +76,15 @@ class ClusterAttributes(Service):
         """Set attributes of one key on every HSM, and check the result; `bundle` is the file for approvals.
 
         Raises:
+            Conflict: A key that not every HSM has got the new label after the plan was made.
             Partial: An HSM still has another value.
             DeviceError: The cluster refused the change.
         """
         if bundle:
-            yield from self._set_with_approvals(replica, reference, wanted, bundle)
+            yield from self._set_with_approvals(replica, reference, identity, wanted, bundle)
         with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_, session):
             if not bundle:
+                _check_new_label(session, replica, reference, identity, wanted)
                 for name, value in wanted.items():
                     session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
             with after_change(f"{identity} was changed"):
@@ -92,7 +100,7 @@ class ClusterAttributes(Service):
                 )
 
     def _set_with_approvals(
-        self, replica: Replica, reference: str, wanted: Mapping[str, Value], bundle: str
+        self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value], bundle: str
     ) -> Wait[None]:
         """Each attribute needs its own token. A token is valid only in its session, which has no time limit."""
         login = self.connection.login(replica)
@@ -100,6 +108,7 @@ class ClusterAttributes(Service):
             self.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,
         ):
+            _check_new_label(session, replica, reference, identity, wanted)
             key = by_reference(session, reference)
             needed = approvals(key.manage_quorum or 0)
             approvers = key_approvers(key, console.users())
@@ -114,6 +123,16 @@ class ClusterAttributes(Service):
                 )
                 approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
                 session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value), approval)
+
+
+def _check_new_label(
+    session: CliSession, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value]
+) -> None:
+    if "label" in wanted:
+        renamed = identity_after(identity, wanted)
+        reports = keys_with_labels(session, [renamed.label])
+        for failure in labels_of_uneven_keys(replica.cluster_id, [renamed], reports, [reference]):
+            failure.check()
 
 
 def _cli_value(name: str, value: Value) -> str:

@@ -6,7 +6,7 @@ PKCS#11 shows none of them, so a key is matched by its class, id and label, and 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
@@ -15,10 +15,12 @@ from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError
 from hsmctl.base.pem import from_hex
+from hsmctl.base.text_format import some
 from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
+from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_about, reports_of
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
@@ -137,6 +139,21 @@ def only_match(key: Key, reports: Reports) -> ReportedKey | None:
     if len(candidates) == 1:
         return candidates[0]
     return None
+
+
+def keys_on_some_hsms(keys: Sequence[Key], reports: Reports | Doubt | None) -> set[Key]:
+    """Those of the keys that an HSM lacks, as far as cloudhsm-cli has said so."""
+    if reports is None or isinstance(reports, Doubt):
+        return set()
+    return {key for key in keys if any(report.is_on_some_hsms for report in matching(key, reports))}
+
+
+def uneven_key_warnings(keys: Collection[Key], cluster_id: str) -> tuple[str, ...]:
+    """The warning of a list about its `keys_on_some_hsms`."""
+    if not keys:
+        return ()
+    labels = some(sorted({str(key.identity) for key in keys}))
+    return (f"not on every HSM: {labels}; see " + Command("sync check", cluster=cluster_id),)
 
 
 def has_fingerprint(key: ReportedKey, material: Material | None) -> bool:

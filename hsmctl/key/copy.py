@@ -26,7 +26,7 @@ from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.key_pairs import public_key_of
-from hsmctl.key.key_problems import KeyProblems, cluster_of
+from hsmctl.key.labels import KeyLabels
 from hsmctl.key.new_keys import narrowed, rejected
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.refusals import explained_storage
@@ -110,7 +110,6 @@ class KeyCopy(Service):
             raise Conflict("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
         objects = (*chosen, *public_keys_of(chosen, source_content.keys))
         name = plan_names(source_content.keys)
-        labels = [(key.identity.object_class, key.identity.label) for key in objects]
         noun = "objects" if len(objects) > 1 else "object"
         return Plan(
             title=self.use(PlannedTokens).title(f"copy {len(objects)} {noun} to {target.replica.name}", source.replica),
@@ -132,7 +131,7 @@ class KeyCopy(Service):
                 *check_copyable(objects, source_content.keys, source),
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).for_replica(target.replica)),
                 *check_keys(objects, target_content.keys, source),
-                *self.use(KeyProblems).kept_labels(target.cluster_id or cluster_of(target.replica), labels),
+                *self.use(KeyLabels).failures(target.replica, [key.identity for key in objects]),
             ),
             warnings=tuple(
                 f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
@@ -209,6 +208,7 @@ class KeyCopy(Service):
         """Copy one private or secret key, and return it as the source lists it."""
         with self._transport.reserved() as name:
             with self._opened(step, "to") as (target, token):
+                self.use(KeyLabels).check(target, [key.identity])
                 self._transport.delete_leftovers(target, token)
                 self._transport.begin(target, token, name)
             try:
@@ -294,6 +294,7 @@ class KeyCopy(Service):
             explained_storage(target, token, key.identity.object_class),
         ):
             _check_free(token, original, target)
+            self.use(KeyLabels).check(target, [key.identity])
             _check_copy(token, original, token.objects.create({**_template(token, original), **values}))
 
     def _compare(self, step: Step, original: Key) -> _Comparison:

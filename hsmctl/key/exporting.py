@@ -8,6 +8,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
+from hsmctl.key.certificates import renewal_warnings
 from hsmctl.key.io.jwk import described_jwk
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import load_public_key
@@ -31,16 +32,20 @@ class KeyExport(Service):
 
     def public(
         self, replicas: Sequence[Replica], names: Sequence[KeyName], encoding: str, *, seconds: float
-    ) -> tuple[Key, bytes]:
-        """The first object, and the public keys or certificates of all in a file format, one after the other.
+    ) -> tuple[Key, bytes, tuple[str, ...]]:
+        """The first object, the public keys or certificates of all in one file, and warnings about renewed ones.
 
         Raises:
             UsageError: An object is secret, or does not exist in this format.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[Key, bytes]:
+        def look(replica: Replica, token: Token) -> tuple[Key, bytes, tuple[str, ...]]:
             keys = [_exportable(replica, token, name) for name in names]
-            return keys[0], b"".join(_encoded(token, key, encoding) for key in keys)
+            warnings: tuple[str, ...] = ()
+            for key in keys:
+                if key.identity.object_class is ObjectClass.CERTIFICATE:
+                    warnings += renewal_warnings(token, key, token.objects.values(key).get("value", b""))
+            return keys[0], b"".join(_encoded(token, key, encoding) for key in keys), warnings
 
         return self.connection.token_opener.look(replicas, seconds, look)
 

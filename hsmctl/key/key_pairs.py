@@ -24,7 +24,7 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import signature_input, signing_method
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Sign
-from hsmctl.token.rules.key_pairs import JoinedBy, group_of, group_pairs, may_be_pair
+from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, group_of, group_pairs, may_be_pair
 
 
 def known_public_key(token: Token, key: Key) -> bytes:
@@ -93,6 +93,30 @@ def token_fingerprint(public_key: bytes) -> bytes:
         return b""
     parts = [values[name] for name in ("modulus", "public_exponent", "ec_point") if name in values]
     return hashlib.sha256(b"".join(usual_encoding(bytes(part)) for part in parts)).digest()
+
+
+def public_fingerprints(pair: KeyGroup) -> set[bytes]:
+    """What the listing shows of a pair's public key; of several candidates for it, nothing."""
+    halves = [pair.key]
+    if len(pair.public) == 1:
+        halves += pair.public
+    fingerprints = {half.material.digest for half in halves if half.material}
+    return (fingerprints | {pair.key.pair_hint}) - {b""}
+
+
+def find_renamed(token: Token, private: Key, public_key: bytes) -> Key | None:
+    """A private key under its present label; None if the token lacks it, or several keys may be it. No key is used."""
+    fingerprint = token_fingerprint(public_key)
+    is_recognizable = private.identity.key_id or private.material
+    candidates = []
+    for pair in group_pairs(token.inventory().keys):
+        with_old_label = pair.key.identity._replace(label=private.identity.label)
+        is_alike = (with_old_label, pair.key.material) == (private.identity, private.material)
+        if is_alike and (is_recognizable or fingerprint in public_fingerprints(pair)):
+            candidates.append(pair.key)
+    if len(candidates) == 1:
+        return candidates[0]
+    return None
 
 
 def signer(token: Token, private: Key) -> Sign:

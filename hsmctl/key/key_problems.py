@@ -11,10 +11,11 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.text_format import age
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
+from hsmctl.key.rules.labels import kept_label
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import SeenKey, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem, unclosed
-from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
 
 
@@ -41,26 +42,19 @@ class KeyProblems(Service):
         return tuple(sorted({key.label for key in missing if (key.object_class, key.label) not in names}))
 
     def kept_labels(
-        self, cluster_id: str | None, labels: Iterable[tuple[str, bytes]], restored: Collection[str] = ()
+        self, cluster_id: str, new: Iterable[Identity], restored: Collection[str] = ()
     ) -> tuple[Precondition, ...]:
-        """A failed check for each label that a missing key keeps; `labels` has the class of each new object too.
+        """A failed check for each label of the `new` objects that a key keeps which a check has found missing.
 
         `restored` are the references of keys that come back from a clone. A certificate may have the label of a key.
         """
-        if not cluster_id:
-            return ()
-        wanted = {(object_class == ObjectClass.CERTIFICATE, text(label)) for object_class, label in labels if label}
+        wanted = {(object_class == ObjectClass.CERTIFICATE, text(label)) for object_class, _, label in new if label}
         failures = {}
         for key, problem in self._problems(cluster_id):
             is_wanted = (key.object_class == ObjectClass.CERTIFICATE, key.label) in wanted
             if is_wanted and _is_missing(problem) and key.reference not in restored:
                 failures[key.label] = self._failure(cluster_id, key.label, problem)
         return tuple(failures.values())
-
-    def check_label(self, replica: Replica, object_class: ObjectClass, label: bytes) -> None:
-        """Raise Conflict if a missing key keeps the label of a new object."""
-        for failure in self.kept_labels(cluster_of(replica), [(object_class, label)]):
-            failure.check()
 
     def _problems(self, cluster_id: str) -> list[tuple[SeenKey, OpenProblem]]:
         """Without the keys that were just being copied, or that hsmctl has deleted since."""
@@ -81,15 +75,8 @@ class KeyProblems(Service):
 
     def _failure(self, cluster_id: str, label: str, problem: OpenProblem) -> Precondition:
         dismiss = Command("sync dismiss", label, cluster=cluster_id, options={"--reason": Blank("TEXT")})
-        return Precondition(
-            what=f"no missing key has the label {label}",
-            problem=f"label {label} is in use by a missing key",
-            holds=False,
-            why=self._sentence(problem),
-            fix="choose another label; only if no HSM has that key any more: " + dismiss,
-            group="a missing key has the label",
-            key_label=label,
-        )
+        fix = "choose another label; only if no HSM has that key any more: " + dismiss
+        return kept_label(label, self._sentence(problem), fix)
 
 
 def cluster_of(replica: Replica) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing
 from dataclasses import dataclass, field
 
@@ -10,16 +10,19 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.creation import creating, is_uncertain
 from hsmctl.key.key_problems import KeyProblems
+from hsmctl.key.labels import KeyLabels
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.refusals import generate_or_explain
+from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.sync.key_coverage import Coverage, CoverageWatch, KeyCoverage
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.replicas import NoLibrary
-from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, ObjectClass, check_spec, text
+from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.token_opener import no_hsm_error, time_share
@@ -33,6 +36,8 @@ class Listing:
     inventory: Inventory
     no_library: NoLibrary | None = None
     """Why cloudhsm-cli has listed them instead."""
+    reports: tuple[ReportedKey, ...] | None = None
+    """What it has said of them then."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,9 +104,11 @@ class Keys(Service):
             from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
 
             replica = replicas[0]
-            keys = self.use(ClusterKeys).listed(replica, seconds)
+            listed = self.use(ClusterKeys).listed_with_reports(replica, seconds)
+            keys = tuple(key for key, _ in listed)
+            reports = tuple(report for _, report in listed)
             inventory = Inventory(keys=keys, taken_at=self.clock.now(), user=self.connection.login(replica).user)
-            return Listing(replica=replica, inventory=inventory, no_library=no_library)
+            return Listing(replica=replica, inventory=inventory, no_library=no_library, reports=reports)
 
     def generate(
         self,
@@ -132,16 +139,18 @@ class Keys(Service):
         where = {"on": first.name, "cluster_id": first.cluster_id or None}
         with closing(self.use(KeyCoverage).watch(replicas)) as watch, ExitStack() as conversation:
             token = conversation.enter_context(self._opened(first, login, deadline))
-            watch.log_in()
+            if watch.session:
+                watch.session.log_in()
             if not allow_duplicate:
-                self._check_name(spec, token, replicas, deadline - self.clock.monotonic())
+                self._check_name(spec, token, replicas, watch, deadline - self.clock.monotonic())
             self.journal.append("key-generate", {"spec": spec, **where, "break_glass": break_glass})
             keys = self._make(first, token, spec, access)
             seen_on: tuple[str, ...] = (first.name,)
             try:
+                coverage = watch.ask([key.identity for key in keys], deadline)
                 listed = _listed_if_possible(first, token)
                 conversation.close()  # another token may wait for its SoftHSM folder
-                created = self._seen(keys, replicas, listed, watch, deadline)
+                created = self._wait_until_listed(keys, replicas, listed, coverage, deadline)
                 seen_on = created.seen_on
             finally:
                 self.journal.append("key-generated", {"label": spec.label, "seen_on": seen_on})
@@ -152,22 +161,29 @@ class Keys(Service):
             raise Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
         return self.connection.tokens.open(replica, login, deadline)
 
-    def _check_name(self, spec: KeySpec, token: Token, replicas: Sequence[Replica], seconds: float) -> None:
+    def _check_name(
+        self, spec: KeySpec, token: Token, replicas: Sequence[Replica], watch: CoverageWatch, seconds: float
+    ) -> None:
         """Refuse a label or id that is in use, or that could not be looked for; `token` is the first replica.
 
-        One token of a cluster shows all its keys. Where HSMs are read singly, each ACTIVE one may have the label.
+        Each ACTIVE HSM may have the label. Where they are not read singly, cloudhsm-cli asks them.
         """
         first, *others = replicas
         _check_name_is_free(spec, token.inventory(), first)
         errors = []
-        for reading in self._readings([other for other in others if other.is_single_hsm and not other.absent], seconds):
+        single_hsms = [other for other in others if other.is_single_hsm and not other.absent]
+        for reading in self._readings(single_hsms, seconds):
             if isinstance(reading.outcome, Ok):
                 _check_name_is_free(spec, reading.outcome.value, reading.replica)
             else:
                 errors.append(reading.outcome.error)
         for error in errors:
             raise Unreachable(f"cannot check that label {text(spec.label)!r} is free", str(error), error.hint)
-        self.use(KeyProblems).check_label(first, ObjectClass.SECRET, spec.label)
+        if single_hsms:
+            for failure in self.use(KeyProblems).kept_labels(first.cluster_id, new_identities(spec)):
+                failure.check()
+        else:
+            self.use(KeyLabels).check(first, new_identities(spec), watch.session)
 
     def _readings(self, replicas: Sequence[Replica], seconds: float) -> Iterable[Reading]:
         if not replicas:
@@ -196,14 +212,17 @@ class Keys(Service):
         The objects must be listed as the first replica shows them.
         """
         with closing(self.use(KeyCoverage).watch(replicas)) as watch:
-            return self._seen(keys, replicas, {}, watch, self.clock.monotonic() + seconds)
+            deadline = self.clock.monotonic() + seconds
+            return self._wait_until_listed(
+                keys, replicas, {}, watch.ask([key.identity for key in keys], deadline), deadline
+            )
 
-    def _seen(
+    def _wait_until_listed(
         self,
         keys: tuple[Key, ...],
         replicas: Sequence[Replica],
         listed: Mapping[str, Inventory],
-        watch: CoverageWatch,
+        coverage: Callable[[], Coverage | None],
         deadline: float,
     ) -> CreatedKeys:
         """As `seen`; `listed` has what replicas have listed since the objects were created, by their names."""
@@ -230,7 +249,7 @@ class Keys(Service):
             seen_on=tuple(replica.name for replica in replicas if replica not in waiting),
             missing_on=tuple(replica.name for replica in waiting),
             fingerprints=fingerprints_for_uris(all_keys),
-            coverage=watch.wait([key.identity for key in keys], deadline),
+            coverage=coverage(),
         )
 
 
@@ -244,9 +263,10 @@ def _listed_if_possible(replica: Replica, token: Token) -> dict[str, Inventory]:
 
 def _check_name_is_free(spec: KeySpec, inventory: Inventory, replica: Replica) -> None:
     """Reject a label or id that is in use: PKCS#11 would create a second key that cannot be told apart."""
+    labels = {identity.label for identity in new_identities(spec)}
     for key in inventory.keys:
-        if key.identity.label == spec.label:
-            name = f"label {text(spec.label)!r}"
+        if key.identity.label in labels:
+            name = f"label {text(key.identity.label)!r}"
         elif key.identity.key_id == spec.key_id:
             name = f"id {spec.key_id.hex()}"
         else:

@@ -9,14 +9,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.connection import Connection
-from hsmctl.key.key_problems import KeyProblems
+from hsmctl.key.labels import KeyLabels
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.rights import as_words, excess_rights, rights_of_spec
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import Key, KeySpec, ObjectClass
+from hsmctl.token.rules.key import Identity, Key, KeySpec, ObjectClass
+from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
 
 _REMOVE = "do not use it; " + Command("key list", cluster=SAME_CLUSTER) + " shows it"
@@ -88,9 +89,10 @@ def check_name_is_free(
         for key in token.objects.find({attribute: value}):
             if key.identity.object_class is object_class:
                 name = value.hex() if attribute == "id" else str(key.identity)
-                raise Conflict(
-                    f"{attribute} {name} is already in use",
-                    f"{replica.name} has {key.algorithm} {key.identity}",
-                    "choose another, or use --allow-duplicate",
-                )
-    connection.use(KeyProblems).check_label(replica, object_class, wanted.label)
+                fix = "choose another, or use --allow-duplicate"
+                if object_class is ObjectClass.CERTIFICATE:
+                    rename = Command("key rename", uri_of(key.identity), Blank("OLD"), cluster=SAME_CLUSTER)
+                    fix += "; to renew that certificate, first rename it: " + rename
+                why = f"{replica.name} has {key.algorithm} {key.identity}"
+                raise Conflict(f"{attribute} {name} is already in use", why, fix)
+    connection.use(KeyLabels).check(replica, [Identity(object_class, wanted.key_id, wanted.label)])

@@ -29,8 +29,11 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
 from hsmctl.key.key_problems import KeyProblems
+from hsmctl.key.labels import keys_with_labels
 from hsmctl.key.rules import replication as rules
+from hsmctl.key.rules.labels import labels_of_uneven_keys
 from hsmctl.key.rules.replication import ClusterContent, key_name
+from hsmctl.key.rules.sharing import reports_of
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
@@ -71,6 +74,8 @@ class Replication(Inputs):
     """The crypto user, if the command named one instead of the source's."""
     items: tuple[str, ...] = ()
     """User names or key references."""
+    labels: tuple[str, ...] | None = None
+    """The labels of these keys, in hex."""
 
 
 class KeyReplication(Service):
@@ -111,8 +116,7 @@ class KeyReplication(Service):
             preconditions += blocked.values()
         else:
             warnings = _left_out(blocked, source, user)
-        labels = [(key.object_class, key.label.encode(errors="surrogateescape")) for key in keys]
-        preconditions += self.use(KeyProblems).kept_labels(route.clone, labels, {key.reference for key in keys})
+        preconditions += self._label_failures(route, keys, source, tuple(clone.keys.values()))
         preconditions += rules.check_users(needed, source, clone)
         if users or foreign_keys:
             preconditions += [rules.check_admin(route.admin, content) for content in (source, clone)]
@@ -144,6 +148,14 @@ class KeyReplication(Service):
             action: Runner(run=run, look=lambda _, __: None, uses=self._uses, secrets=self._secrets)
             for action, run in runs.items()
         }
+
+    def _label_failures(
+        self, route: Replication, keys: Sequence[ReportedKey], source: ClusterContent, on_clone: Sequence[ReportedKey]
+    ) -> tuple[Precondition, ...]:
+        """The labels of these keys that other keys keep, which an HSM of the clone lacks."""
+        new = tuple(reports_of(keys))
+        kept = self.use(KeyProblems).kept_labels(route.clone, new, {key.reference for key in keys})
+        return kept or labels_of_uneven_keys(route.clone, new, on_clone, source.keys)
 
     def _uses(self, step: Step, _: StepResults) -> Uses:
         route = Replication.of(step.inputs)
@@ -180,6 +192,12 @@ class KeyReplication(Service):
             console.login(self._login(route, route.clone), Role.CRYPTO_USER) as session,
         ):
             on_clone = {key.reference: key for name in route.items for key in session.keys({"key-reference": name})[0]}
+            namesakes = keys_with_labels(session, {*map(bytes.fromhex, route.labels or ())})
+        if any(key.coverage != FULL and key.reference not in route.items for key in namesakes):
+            source = self._content(route, route.source)
+            keys = [source.keys[name] for name in route.items if name in source.keys]
+            for failure in self._label_failures(route, keys, source, namesakes):
+                failure.check()
         if missing := [name for name in route.items if name not in on_clone or on_clone[name].coverage != FULL]:
             with self._both(route) as session:
                 for reference in missing:
@@ -318,7 +336,8 @@ def _steps(
         for batch in (keys[start : start + _BATCH] for start in range(0, len(keys), _BATCH)):
             as_admin = f" as {admin}" if admin else ""
             says = f"replicate {counted(len(batch), 'key')}{as_admin}: "
-            inputs = replace(route, admin=admin, items=tuple(key.reference for key in batch)).stored()
+            labels = tuple(identity.label.hex() for identity in reports_of(batch))
+            inputs = replace(route, admin=admin, items=tuple(key.reference for key in batch), labels=labels).stored()
             yield Step(action=CloneAction.REPLICATE_KEYS, says=says + ", ".join(map(key_name, batch)), inputs=inputs)
     if references := tuple(key.reference for key in (*own_keys, *foreign_keys)):
         says = f"compare them with every HSM of {route.clone}"

@@ -6,7 +6,7 @@ The id is chosen when the plan is made, so that a resumed operation finds the ke
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
@@ -18,10 +18,10 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
-from hsmctl.key.change import ChangeScope, KeyChange, certificates_named_like, change_uses
+from hsmctl.key.change import ChangeScope, KeyChange, certificates_named_like, change_uses, check_can_rename_to
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference
-from hsmctl.key.key_problems import KeyProblems, cluster_of
 from hsmctl.key.keys import Keys
+from hsmctl.key.labels import KeyLabels
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
@@ -41,9 +41,12 @@ from hsmctl.key.rules.change_steps import (
 )
 from hsmctl.key.rules.cli_key_words import generate_words
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
+from hsmctl.key.rules.labels import public_label_like
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.key.rules.rotation_checks import (
+    FREE_LABELS,
     SAME_USERS,
+    FreeLabelsInputs,
     SameUsersInputs,
     access_like,
     still_same_users,
@@ -100,18 +103,18 @@ class KeyRotation(Service):
 
         def look(
             replica: Replica, token: Token
-        ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, tuple[Key, ...], str]:
+        ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, list[Precondition], str]:
             key = find_one(token, name, _ROTATABLE, replica.name)
             spec = replacement_spec(token, key, label)
-            with_label = token.objects.find({"label": spec.label})
+            free = _free_labels(replica, token, [identity.label for identity in new_identities(spec)], "--label")
             inputs = self.use(PlannedTokens).inputs(replica, token)
             old_name = ""
             if not disable:  # then the plan says how to disable it later
                 old_name = _name_to_type(token, key, name)
-            return replica, inputs, key, spec, with_label, old_name
+            return replica, inputs, key, spec, free, old_name
 
         opener = self.connection.token_opener
-        replica, token_inputs, old, spec, with_label, old_name = opener.look(scope.replicas, seconds, look)
+        replica, token_inputs, old, spec, free, old_name = opener.look(scope.replicas, seconds, look)
         identities = new_identities(spec)
         access = self._access(replica, old, old_label or label, seconds)
         if access.wanted.has_quorum:
@@ -126,19 +129,11 @@ class KeyRotation(Service):
             needed_for = "share the new key"
         new = [Key(identity=identity, key_type="") for identity in identities]
         steps = (create, *replication_check(new, replica, scope.cluster_id, needed_for), *sharing)
-        why = ""
-        if with_label:
-            why = f"{replica.name} has {with_label[0].algorithm} {with_label[0].identity}"
-        free = Precondition(
-            what=f"the label {label} is free",
-            holds=not with_label,
-            why=why,
-            fix=OptionAdvice("choose another --label", in_window="choose another label in the form"),
-        )
-        kept = self.use(KeyProblems).kept_labels(cluster_of(replica), [(shared.object_class, spec.label)])
-        preconditions = (free, *kept, *access.preconditions)
+        preconditions = (*free, *access.preconditions)
+        if not old_label and all(check.met for check in preconditions):
+            preconditions += self.use(KeyLabels).failures(replica, identities)
         if disable:
-            disabling = self._disabling(scope, old, seconds)
+            disabling = self._plan_disabling(scope, old, seconds)
             same_users = []
             if access.reference:
                 same_users.append(_same_users(access.reference, spec, token_inputs))
@@ -166,45 +161,38 @@ class KeyRotation(Service):
             UsageError: cloudhsm-cli cannot be given one of the labels.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[tuple[Key, ...], bool]:
-            keys = token.inventory().keys
+        def look(replica: Replica, token: Token) -> tuple[dict[Key, bytes], list[Precondition]]:
             key = find_one(token, name, _ROTATABLE, replica.name)
-            old_objects = (key, *group_of(key, keys).public, *certificates_named_like(key, keys))
-            return old_objects, any(other.identity.label == encoded for other in keys)
+            retired = _retired_labels(key, token.inventory().keys, old_label.encode(errors="surrogateescape"))
+            return retired, _free_labels(replica, token, retired.values(), "--rename-old")
 
-        encoded = old_label.encode(errors="surrogateescape")
-        old_objects, is_taken = self.connection.token_opener.look(scope.replicas, seconds, look)
-        free = Precondition(
-            what=f"the label {old_label} is free",
-            problem=f"cannot rename the old key to {old_label}",
-            holds=0 < len(encoded) <= LONGEST_LABEL and not is_taken,
-            why="the label is in use" if is_taken else f"a label has 1 to {LONGEST_LABEL} bytes",
-            fix=OptionAdvice("choose another --rename-old", in_window="choose another label in the form"),
-        )
-        if free.holds:
-            free = replace(free, why="")
-        if not encoded:
-            free.check()
+        retired, free = self.connection.token_opener.look(scope.replicas, seconds, look)
+        if not old_label:
+            free[0].check()
         temporary = f"hsmctl-rotating-{secrets.token_hex(4)}"
         rotation = self.plan(scope, name, temporary, disable=False, seconds=seconds, old_label=old_label)
-        renaming = self.use(KeyChange).plan_set(
-            scope, lambda keys: [key for key in keys if key in old_objects], {"label": encoded}, seconds=seconds
-        )
+        renamings = [self._plan_renaming(scope, retired, label, seconds) for label in dict.fromkeys(retired.values())]
         create = rotation.steps[0]
-        labels = {key.identity.object_class: key.identity.label for key in old_objects}
-        old = old_objects[0].identity
+        labels = {key.identity.object_class: key.identity.label for key in retired}
+        old = next(iter(retired)).identity
         identities = new_identities(spec_of_inputs(create.inputs))
         new_labels = {identity: labels.get(identity.object_class, old.label) for identity in identities}
         take_over = [_rename_step(create, identity, label, scope.bundle) for identity, label in new_labels.items()]
+        take_over[0] = replace(take_over[0], preconditions=(_still_free(create, retired.values()),))
         try:
-            label_checks = self.use(KeyChange).label_checks(
-                scope.replicas[0], [(identity.object_class, label) for identity, label in new_labels.items()]
-            )
+            for label in new_labels.values():
+                check_can_rename_to(scope.replicas[0], label)
         except UsageError as error:
             fix = "give the new key another label: " + Command(
                 "key rotate", name.text, cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}
             )
             raise UsageError(f"the new key cannot take over the label {old}", error.why, fix) from error
+        preconditions = [*free, *rotation.preconditions]
+        for renaming in renamings:
+            preconditions += [check for check in renaming.preconditions if check not in preconditions]
+        if all(check.met for check in preconditions):
+            renamed = [identity._replace(label=label) for identity, label in new_labels.items()]
+            preconditions += self.use(KeyLabels).failures(scope.replicas[0], renamed)
         warning = (
             f"what the old key encrypted, wrapped or signed then needs {old_label}, "
             "and its certificates do not fit the new key"
@@ -214,12 +202,18 @@ class KeyRotation(Service):
             title=self.use(PlannedTokens).title(
                 f"rotate {old} and rename the old key to {old_label}", scope.replicas[0]
             ),
-            steps=(*rotation.steps, *take_over, *renaming.steps),
-            preconditions=(free, *label_checks, *rotation.preconditions, *renaming.preconditions),
+            steps=(*rotation.steps, *take_over, *(step for renaming in renamings for step in renaming.steps)),
+            preconditions=tuple(preconditions),
             warnings=(*rotation.warnings[:-1], warning),  # the last one advises to switch programs to the new label
         )
 
-    def _disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
+    def _plan_renaming(self, scope: ChangeScope, retired: Mapping[Key, bytes], label: bytes, seconds: float) -> Plan:
+        def choose(keys: Sequence[Key]) -> list[Key]:
+            return [key for key in keys if retired.get(key) == label]
+
+        return self.use(KeyChange).plan_set(scope, choose, {"label": label}, seconds=seconds)
+
+    def _plan_disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
         def choose(keys: Sequence[Key]) -> list[Key]:
             return [key for key in keys if key == old]
 
@@ -270,8 +264,19 @@ class KeyRotation(Service):
 
     @property
     def readers(self) -> Mapping[str, Reader]:
-        """How to check, before the old key is disabled, that its users have the new one."""
-        return {SAME_USERS: self._read_users}
+        """How to check again what must hold before the old key is disabled or loses its label."""
+        return {SAME_USERS: self._read_users, FREE_LABELS: self._read_labels}
+
+    def _read_labels(self, planned: Precondition, results: StepResults) -> Precondition:
+        labels = [*map(bytes.fromhex, FreeLabelsInputs.of(planned.inputs).labels)]
+        seconds = step_seconds(self.connection)
+        with self.use(PlannedTokens).opened(planned.inputs, results.get("cluster_id"), seconds) as (replica, token):
+            checks = _free_labels(replica, token, labels, "--rename-old")
+        checks += self.use(KeyLabels).failures(replica, [Identity(ObjectClass.SECRET, b"", label) for label in labels])
+        for check in checks:
+            if not check.holds:
+                return replace(planned, holds=False, problem=check.problem, why=check.why)
+        return planned
 
     def _read_users(self, planned: Precondition, results: StepResults) -> Precondition:
         inputs = SameUsersInputs.of(planned.inputs)
@@ -302,7 +307,7 @@ class KeyRotation(Service):
         """Check by id and label whether the key was created, check its rights, and record it in the journal."""
         spec = spec_of_inputs(step.inputs)
         with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
-            namesakes = token.objects.find({"label": spec.label, "id": spec.key_id})
+            namesakes = token.objects.find({"id": spec.key_id})
             created = [key for key in namesakes if key.identity in new_identities(spec)]
             # Programs can have used the key since the operation was interrupted, so it is never deleted here.
             if len(narrowed_to_spec(token, created, spec, delete=False)) < len(new_identities(spec)):
@@ -341,6 +346,43 @@ class KeyRotation(Service):
         if renamed.object_class is ObjectClass.PUBLIC:
             return {}
         return {"made": uri_of(renamed)}
+
+
+def _free_labels(replica: Replica, token: Token, labels: Iterable[bytes], option: str) -> list[Precondition]:
+    """Whether each label is valid, and no object that the token lists has it."""
+    fix = OptionAdvice(f"choose another {option}", in_window="choose another label in the form")
+    checks = []
+    for label in dict.fromkeys(labels):
+        why = ""
+        if not 0 < len(label) <= LONGEST_LABEL:
+            why = f"a label has 1 to {LONGEST_LABEL} bytes"
+        elif holders := token.objects.find({"label": label}):
+            why = f"the label is in use; {replica.name} has {holders[0].algorithm} {holders[0].identity}"
+        what = f"the label {text(label)} is free"
+        checks.append(
+            Precondition(what=what, problem=f"cannot use the label {text(label)}", holds=not why, why=why, fix=fix)
+        )
+    return checks
+
+
+def _still_free(create: Step, labels: Iterable[bytes]) -> Precondition:
+    """The check that keeps a resumed rotation from leaving two keys with one label."""
+    inputs = FreeLabelsInputs(labels=tuple(sorted({label.hex() for label in labels})))
+    return Precondition(
+        key=FREE_LABELS,
+        what="the old key can be renamed",
+        holds=True,
+        fix="rename that key and resume the operation, or abandon it",
+        inputs={**TokenInputs.at(create.inputs).stored_as("on"), **inputs.stored()},
+    )
+
+
+def _retired_labels(key: Key, keys: Sequence[Key], label: bytes) -> dict[Key, bytes]:
+    """The labels that a key, its public key and its certificates get when another takes their place; the key first."""
+    labels = dict.fromkeys((key, *certificates_named_like(key, keys)), label)
+    for half in group_of(key, keys).public:
+        labels[half] = public_label_like(key.identity.label, half.identity.label, label)
+    return labels
 
 
 def _name_to_type(token: Token, key: Key, name: KeyName) -> str:
@@ -398,22 +440,29 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
             "create another type of key: "
             + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
         )
+    new_label = label.encode(errors="surrogateescape")
+    halves: Sequence[Key] = ()
+    if kind in PAIRED:
+        halves = group_of(key, token.inventory().keys).public
+    public_label = b""
+    if halves and halves[0].identity.label != key.identity.label:
+        public_label = public_label_like(key.identity.label, halves[0].identity.label, new_label)
     return KeySpec(
         kind=kind,
         size=size,
-        label=label.encode(errors="surrogateescape"),
+        label=new_label,
+        public_label=public_label,
         key_id=secrets.token_bytes(8),
         extractable="extractable" in key.attributes,
-        attributes=_attributes(token, key, kind),
+        attributes=_attributes(key, halves, kind),
     )
 
 
-def _attributes(token: Token, key: Key, kind: KeyKind) -> dict[str, dict[str, bool]]:
+def _attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> dict[str, dict[str, bool]]:
     """The uses and restrictions of a key and of its public key."""
     rights = _rights(key)
     if kind not in PAIRED:
         return {"secret": rights}
-    halves = group_of(key, token.inventory().keys).public
     if len(halves) == 1:
         return {"private": rights, "public": _rights(halves[0])}
     public_uses = (other for use, other in _OTHER_HALF.items() if use in rights)

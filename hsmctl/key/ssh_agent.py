@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, Unreachable, UsageError
@@ -13,7 +13,7 @@ from hsmctl.base.text_format import printable
 from hsmctl.connection import Connection, Service
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import verified
-from hsmctl.key.key_pairs import public_key_of
+from hsmctl.key.key_pairs import find_renamed, public_key_of
 from hsmctl.key.refusals import explained_use
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.rules.ssh_agent_messages import SignRequest, signature_message
@@ -21,6 +21,7 @@ from hsmctl.key.signatures import single_input
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import LOST
 from hsmctl.token.token_opener import find_one
@@ -37,7 +38,7 @@ class OfferedKey:
     """A private key that the agent signs with."""
 
     name: str
-    """As it was typed."""
+    """As it was typed, or its new label."""
     key: Key
     public_der: bytes
     public_line: str
@@ -107,7 +108,7 @@ class SshSigner:
             if not was_lost:
                 raise
             signature = self._signature(offered, request.data, digest)
-        return offered, signature_message(algorithm, signature)
+        return self.keys[request.public_key], signature_message(algorithm, signature)
 
     def keep_alive(self) -> None:
         """Call this often. The program on a client host logs out and ends if it hears nothing for the time limit."""
@@ -131,7 +132,7 @@ class SshSigner:
         try:
             token_input = single_input(token, signing, data)
             with explained_use(token, "sign", offered.key, signing.mechanism):
-                signature = token.uses.use("sign", offered.key, signing.mechanism, token_input).data
+                signature = self._sign_on(token, offered, signing.mechanism, token_input)
         except Unreachable:
             self.close()
             raise
@@ -143,6 +144,19 @@ class SshSigner:
             why = "the private key does not match the public key that the agent offers"
             raise Conflict(f"cannot sign with {offered.name}", why, "if the key was replaced, start the agent again")
         return signature
+
+    def _sign_on(self, token: Token, offered: OfferedKey, mechanism: Mechanism, data: bytes) -> bytes:
+        """Sign with the key that was offered, also after a rotation has given its label to another."""
+        try:
+            return token.uses.use("sign", offered.key, mechanism, data).data
+        except DeviceError as error:
+            if error.ckr != "CKR_OBJECT_HANDLE_INVALID":
+                raise
+            renamed = find_renamed(token, offered.key, offered.public_der)
+            if renamed is None:
+                raise
+        self.keys[offered.public_wire] = replace(offered, key=renamed, name=str(renamed.identity))
+        return token.uses.use("sign", renamed, mechanism, data).data
 
     def _open(self) -> tuple[Replica, Token]:
         """The logged-in token, with a new time limit."""

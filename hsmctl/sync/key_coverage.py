@@ -7,18 +7,14 @@ its host is connected to every HSM that AWS lists as ACTIVE or DEGRADED.
 from __future__ import annotations
 
 import logging
-import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hsmctl.base.alarm import time_limit_error
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import FanOut
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
@@ -26,20 +22,18 @@ from hsmctl.base.text_format import counted
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
+from hsmctl.sync.background_session import BackgroundSession
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, text
-from hsmctl.token.rules.key_availability import with_likely_cause
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
-    from hsmctl.host.io.console_chooser import ConsoleChooser
 
 _logger = logging.getLogger(__name__)
 _POLL_SECONDS = 1.0
 _ANSWER_SECONDS = 15.0
 """Time for cloudhsm-cli's last answer after the waiting time."""
-_CLOSING_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +63,7 @@ class KeyCoverage(Service):
     def wait(self, replicas: Sequence[Replica], keys: Sequence[Identity], deadline: float) -> Coverage | None:
         """Wait until every HSM behind these tokens has the keys; None if the tokens hide no HSMs."""
         with closing(self.watch(replicas)) as watch:
-            return watch.wait(keys, deadline)
+            return watch.ask(keys, deadline)()
 
     def watch(self, replicas: Sequence[Replica]) -> CoverageWatch:
         """Start what `wait` needs, while the keys are still being created."""
@@ -95,17 +89,12 @@ class KeyCoverage(Service):
 
 
 class CoverageWatch:
-    """One question about new keys. cloudhsm-cli is started and logged in by a thread, beside the work on the token."""
+    """Asks about new keys, in a session that starts while they are created."""
 
     def __init__(self, connection: Connection, replicas: Sequence[Replica]) -> None:
         self._connection = connection
-        self._may_log_in = threading.Event()
-        self._is_asked = threading.Event()
-        self._keys: Sequence[Identity] = ()
-        self._deadline = 0.0
-        self._is_closed = False
         self._without_asking: Coverage | None = None
-        self._thread: FanOut[str, Coverage | None] | None = None
+        self.session: BackgroundSession | None = None
         cluster_tokens = [replica for replica in replicas if replica.cluster_id or "cloudhsm" in replica.address]
         if not cluster_tokens or any(replica.is_single_hsm for replica in replicas):
             return
@@ -116,56 +105,37 @@ class CoverageWatch:
         elif not connection.host_names(replica.cluster_id):
             self._without_asking = _unknown(f"PKCS#11 shows {replica.cluster_id} as one token", ADD_CLIENT, asked=False)
         else:
-            ask = partial(self._ask, connection.console, connection.login(replica))
-            self._thread = FanOut([replica.cluster_id], ask, connection.clock)
+            self.session = BackgroundSession(connection, replica)
 
-    def log_in(self) -> None:
-        """Let cloudhsm-cli log in. It waits for the token to accept the password, which tells more about a refusal."""
-        self._may_log_in.set()
-
-    def wait(self, keys: Sequence[Identity], deadline: float) -> Coverage | None:
-        """Wait until every HSM behind the tokens has the keys; None if the tokens hide no HSMs."""
-        if self._thread is None:
-            return self._without_asking
-        self._keys = keys
-        self._deadline = deadline
-        self.log_in()
-        self._is_asked.set()
+    def ask(self, keys: Sequence[Identity], deadline: float) -> Callable[[], Coverage | None]:
+        """Start to wait until every HSM behind the tokens has the keys; the answer is None if they hide no HSMs."""
+        if self.session is None:
+            return lambda: self._without_asking
         until = max(deadline, self._connection.clock.monotonic()) + _ANSWER_SECONDS
-        _, outcome = next(self._thread.outcomes(until), (0, Failed(with_likely_cause(time_limit_error()))))
-        if isinstance(outcome, Failed):
-            return _unknown(f"{outcome.error.what}: {outcome.error.why}", outcome.error.hint)
-        return outcome.value
+        answer = self.session.ask(partial(self._poll, self.session, keys, deadline), until)
+
+        def coverage() -> Coverage:
+            try:
+                return answer()
+            except HsmctlError as error:
+                return _unknown(f"{error.what}: {error.why}", error.hint)
+
+        return coverage
 
     def close(self) -> None:
-        """End the thread. A login that is under way is waited for, so that a refusal is recorded."""
-        is_logging_in = self._may_log_in.is_set() and not self._is_asked.is_set()
-        self._is_closed = True
-        self._may_log_in.set()
-        self._is_asked.set()
-        if self._thread and is_logging_in:
-            next(self._thread.outcomes(self._connection.clock.monotonic() + _CLOSING_SECONDS), None)
+        """End the session."""
+        if self.session:
+            self.session.close()
 
-    def _ask(self, chooser: ConsoleChooser, login: Login, cluster_id: str) -> Coverage | None:
-        with chooser.open(cluster_id) as console:
-            console.hsms()  # this starts cloudhsm-cli
-            if not self._goes_on_after(self._may_log_in):
-                return None
-            with console.login(login, Role.CRYPTO_USER) as session:
-                if not self._goes_on_after(self._is_asked):
-                    return None
-                return self._reported(session, cluster_id, console.host)
-
-    def _goes_on_after(self, event: threading.Event) -> bool:
-        event.wait()
-        return not self._is_closed
-
-    def _reported(self, session: CliSession, cluster_id: str, host: str) -> Coverage:
+    def _poll(
+        self, background: BackgroundSession, keys: Sequence[Identity], deadline: float, session: CliSession
+    ) -> Coverage:
+        cluster_id = background.cluster_id
+        host = background.host
         clock = self._connection.clock
         check = Command("sync check", cluster=cluster_id, options={"--via": "login"})
-        keys = self._keys
         while keys := _not_everywhere(session, keys, check):
-            if clock.monotonic() >= self._deadline or self._is_closed:
+            if clock.monotonic() >= deadline or background.is_closed:
                 says = f"not on every HSM in time: cloudhsm-cli reports inconsistent coverage for {keys[0]}"
                 return Coverage(everywhere=False, says=says, fix=check)
             clock.sleep(_POLL_SECONDS)

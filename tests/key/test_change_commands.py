@@ -161,7 +161,7 @@ def test_a_rotated_key_keeps_type_size_and_uses(world: TokenWorld) -> None:
     assert "sign" in attributes(world, "pkcs11:object=ec-next;type=private")
     assert attributes(world, "pkcs11:object=ec;type=private") == before
     again = world.run("key", "rotate", "ec", "--label", "ec-next", "--on", "alpha")
-    assert (again.code, "the label ec-next is free" in again.err) == (ExitCode.CONFLICT, True)
+    assert (again.code, "cannot use the label ec-next" in again.err) == (ExitCode.CONFLICT, True)
 
 
 def test_rotation_disables_the_old_key_last(world: TokenWorld) -> None:

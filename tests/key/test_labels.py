@@ -4,19 +4,29 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import replace
+from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from support.command_run import hsmctl
 from support.key.missing_keys import missing, report
 from support.token.memory_tokens import FakeToken
-from support.world import CLUSTER, NOW, World, aes
+from support.world import CLUSTER, HSMS, NOW, World, aes, aws_context
 
-from hsmctl.base.errors import DeviceError, ExitCode, Unreachable
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.errors import Conflict, DeviceError, ExitCode, Unreachable
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.change import ChangeScope, KeyChange
 from hsmctl.key.key_problems import KeyProblems
+from hsmctl.key.rotation import KeyRotation
+from hsmctl.key.rules.labels import labels_of_uneven_keys
 from hsmctl.state.remember import remember_deletion, store
 from hsmctl.state.rules.observation import Observation, Scope, Sighting, keys_of
-from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key import Identity, ObjectClass
+from hsmctl.token.rules.key_name import KeyName
 
 MISSING = missing("gone")
 CREATING = (
@@ -34,6 +44,7 @@ class Cluster(World):
         key = replace(aes(label), attributes=frozenset({"unwrap"}))
         super().__init__([key])
         self.folder = folder
+        self.context = None
         (folder / "raw").write_bytes(bytes(range(128, 160)))
         (folder / "wrapped").write_bytes(bytes(range(128, 168)))
         attributes = {"class": "secret-key", "label": label, "id": f"0x{key.identity.key_id.hex()}"}
@@ -41,13 +52,17 @@ class Cluster(World):
         self.consoles.cluster.keys = (replace(report, owners={"crypto_user": "full"}, attributes=attributes),)
 
     def key(self, line, label="gone"):
-        return hsmctl(self, "key", *shlex.split(line.format(folder=self.folder, label=shlex.quote(label))))
+        return hsmctl(
+            self, "key", *shlex.split(line.format(folder=self.folder, label=shlex.quote(label))), context=self.context
+        )
 
     def report(self, finding=MISSING):
         report(self.history, CLUSTER, finding)
 
     def kept(self, object_class=ObjectClass.SECRET, restored=()):
-        return bool(self.hsmctl().use(KeyProblems).kept_labels(CLUSTER, [(object_class, b"gone")], restored))
+        return bool(
+            self.hsmctl().use(KeyProblems).kept_labels(CLUSTER, [Identity(object_class, b"", b"gone")], restored)
+        )
 
 
 @pytest.fixture
@@ -174,6 +189,135 @@ def test_a_rotation_is_refused_if_the_new_key_cannot_get_the_old_label(tmp_path)
     assert ran.code == ExitCode.USAGE
     assert "cannot take over the label" in ran.err
     assert cluster.journal.written == []
+
+
+class OneToken(Cluster):
+    """The same cluster as AWS's library shows it. No check has run."""
+
+    def __init__(self, folder):
+        super().__init__(folder)
+        entry = TokenEntry(
+            name="prod", module="/opt/lib.so", cluster=CLUSTER, user="crypto_user", password=Source(SourceKind.PROMPT)
+        )
+        self.context = replace(aws_context(), tokens=(entry,))
+        self.tokens.held = {"prod": list(self.keys)}
+        self.minutes_behind = 0
+
+    def stand_in(self, connection):
+        super().stand_in(connection)
+        connection.outside[AwsMetrics] = SimpleNamespace(
+            samples_across=lambda *_: {hsm: self._counts(hsm) for hsm in HSMS}
+        )
+
+    def _counts(self, hsm):
+        behind = self.minutes_behind if hsm == HSMS[0] else 0
+        return [Sample(NOW - timedelta(minutes=age), 2 - (age < behind)) for age in reversed(range(60))]
+
+    def hide(self, label="gone"):
+        """Add a key that only cloudhsm-cli lists."""
+        (present,) = self.consoles.cluster.keys
+        attributes = {**present.attributes, "label": label}
+        hidden = replace(present, reference="0x7", label=label, coverage="inconsistent", attributes=attributes)
+        self.consoles.cluster.keys = (present, hidden)
+
+    def scope(self):
+        return ChangeScope(
+            replicas=self.hsmctl(self.context).token_replicas(), cluster_id=CLUSTER, account="", region=""
+        )
+
+
+@pytest.fixture
+def unchecked(tmp_path):
+    return OneToken(tmp_path)
+
+
+@pytest.mark.parametrize("line", [*CREATING, *RENAMING])
+def test_a_key_that_only_cloudhsm_cli_lists_keeps_its_label(unchecked, line):
+    unchecked.hide()
+    ran = unchecked.key(line)
+    assert ran.code == ExitCode.CONFLICT
+    assert "label gone is in use by a missing key" in ran.err
+    assert unchecked.journal.written == []
+
+
+@pytest.mark.parametrize(("label", "code"), [("PROD\\old", ExitCode.CONFLICT), ("PROD\\new", ExitCode.OK)])
+def test_a_label_that_fits_no_filter_is_looked_for_among_all_keys(unchecked, label, code):
+    unchecked.hide("PROD\\old")
+    assert unchecked.key(CREATING[0], label).code == code
+
+
+@pytest.mark.parametrize(
+    ("error", "connected", "code"),
+    [
+        (Conflict("key list", "the key availability check failed"), 2, ExitCode.CONFLICT),
+        (Conflict("key list", "the key availability check needs two HSMs"), 1, ExitCode.OK),
+        (Unreachable("key list", "timed out"), 3, ExitCode.UNKNOWN),
+    ],
+)
+def test_a_listing_that_fails_frees_no_label_unless_there_is_one_hsm(unchecked, error, connected, code):
+    class Refusing:
+        def __iter__(self):
+            raise error
+
+    unchecked.consoles.cluster.keys = Refusing()
+    unchecked.consoles.cluster.connected = set(HSMS[:connected])
+    assert unchecked.key(CREATING[0]).code == code
+
+
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [(Conflict("no cloudhsm-cli on this host", ""), ExitCode.OK), (Unreachable("app1", "timed out"), ExitCode.UNKNOWN)],
+)
+def test_a_host_need_not_have_cloudhsm_cli_but_must_answer(unchecked, error, code):
+    unchecked.consoles.cluster.down = {"app1": error}
+    assert unchecked.key(CREATING[0]).code == code
+
+
+def test_a_renaming_asks_again_when_it_runs(unchecked):
+    changes = unchecked.hsmctl(unchecked.context).use(KeyChange)
+    (step,) = changes.plan_rename(unchecked.scope(), list, b"gone", seconds=30).steps
+    unchecked.hide()
+    with pytest.raises(Conflict, match="in use by a missing key"):
+        list(changes.runners[step.action].run(step, {"cluster_id": CLUSTER}))
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_a_rotation_asks_again_before_its_first_renaming(unchecked, is_listed):
+    rotation = unchecked.hsmctl(unchecked.context).use(KeyRotation)
+    plan = rotation.plan_in_place(unchecked.scope(), KeyName.parse("kek"), "gone", seconds=30)
+    (planned,) = plan.steps[-2].preconditions
+    if is_listed:
+        unchecked.tokens.held["prod"].append(aes("gone"))
+    else:
+        unchecked.hide()
+    assert not rotation.readers[planned.key](planned, {"cluster_id": CLUSTER}).met
+
+
+@pytest.mark.parametrize(("key_id", "failures"), [(b"\x01", 0), (b"\x02", 1)])
+def test_a_half_that_is_still_being_copied_leaves_its_label_to_its_other_half(key_id, failures):
+    private = ReportedKey(
+        reference="0x1", label="web", object_class="private-key", coverage="inconsistent", attributes={"id": "0x01"}
+    )
+    assert len(labels_of_uneven_keys(CLUSTER, [Identity(ObjectClass.PUBLIC, key_id, b"web")], [private])) == failures
+
+
+@pytest.mark.parametrize("options", ["-o wide", "--sharing", "--all-users", "--filter shared:false"])
+def test_a_list_that_asks_cloudhsm_cli_marks_the_key(unchecked, options):
+    unchecked.hide()
+    rows = unchecked.key(f"list {options}").out.splitlines()
+    assert [row.split()[0] for row in rows if "not on every HSM" in row] == ["gone"]
+
+
+def test_the_inventory_names_the_key(unchecked):
+    unchecked.hide()
+    assert "not on every HSM: gone" in unchecked.key("inventory").err
+
+
+@pytest.mark.parametrize(("minutes", "warns"), [(0, False), (3, False), (30, True)])
+def test_the_plain_list_warns_of_a_lasting_gap_without_another_login(unchecked, minutes, warns):
+    unchecked.minutes_behind = minutes
+    assert ("the list may lack keys" in unchecked.key("list").err) == warns
+    assert unchecked.consoles.cluster.attempts == []
 
 
 class CutOff:

@@ -111,3 +111,19 @@ def test_another_crypto_user_replicates_its_own_keys_also_after_an_interruption(
     assert ran.code == ExitCode.OK, ran.err
     assert clones.sent == ["a", "b"]
     assert {*clones.cluster.attempts, *clones.clone.attempts} == {"alice"}
+
+
+def test_a_key_that_an_hsm_of_the_clone_lacks_keeps_its_label(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "a"),)
+    clones.clone.keys = (key(9, "a", object_class="private-key", coverage="inconsistent"),)
+    assert clones.copy("a", "--dry-run").code == ExitCode.CONFLICT
+
+
+def test_a_resumed_replication_asks_the_clone_for_its_labels_again(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "a"), key(2, "b"))
+    clones.lost_at = "a"
+    clones.copy()
+    clones.clone.keys += (key(9, "b", coverage="inconsistent"),)
+    ran = clones.run("operation", "resume", clones.run("operation", "list", "-o", "name").out.split()[0])
+    assert "label b is in use by a missing key" in ran.err
+    assert clones.sent == ["a"]

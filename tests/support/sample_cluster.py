@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
 
@@ -77,9 +78,10 @@ def made_keys(spec: KeySpec) -> tuple[Key, ...]:
     """The objects that a token makes for a specification: a secret key, or a private and a public key."""
     if spec.kind not in PAIRED:
         return (_key(ObjectClass.SECRET, spec, MaterialKind.CHECK_VALUE, "encrypt decrypt"),)
+    public = _key(ObjectClass.PUBLIC, spec, MaterialKind.PUBLIC, "verify")
     return (
         _key(ObjectClass.PRIVATE, spec, MaterialKind.MODULUS, "sign"),
-        _key(ObjectClass.PUBLIC, spec, MaterialKind.PUBLIC, "verify"),
+        replace(public, identity=public.identity._replace(label=spec.public_label or spec.label)),
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from hsmctl.host.rules.user import UNKNOWN
+from hsmctl.host.rules.user import INCONSISTENT, UNKNOWN
 
 
 def connected_hsms(connected: int, active: int) -> str:
@@ -44,6 +44,11 @@ class ReportedKey:
     def owner(self) -> str:
         """The crypto user that owns the key; empty if cloudhsm-cli does not say."""
         return next(iter(self.owners), "")
+
+    @property
+    def is_on_some_hsms(self) -> bool:
+        """Whether an HSM lacks the key; differing attributes make its coverage inconsistent too."""
+        return self.coverage == INCONSISTENT and not self.differing
 
     def is_visible_to(self, user: str) -> bool:
         """Whether a crypto user sees the key: its own, one that is shared with it, or any public key."""

@@ -229,10 +229,10 @@ def _advise_id(session: Session, replica: Replica, key: KeyName, file: str) -> N
 def export_certificate(session: Session, choice: TokenChoice, key: str, encoding: str, out: Path | None) -> int:
     """Export a stored certificate, by its own name or that of its key."""
     name = choice.key_name(key)
-    data = session.connection.use(KeyCertificates).exported(
+    data, warnings = session.connection.use(KeyCertificates).export(
         choice.single_token(name.uri), name, encoding, seconds=choice.seconds
     )
-    return session.show(CERTIFICATE_EXPORTED, write_or_return(key, encoding, out, data))
+    return session.show(CERTIFICATE_EXPORTED, write_or_return(key, encoding, out, data), warnings=warnings)
 
 
 @verb("list", "hsmctl key cert list", "hsmctl key cert list -o json")

@@ -237,6 +237,7 @@ def export_key(
         choice = choice.of(name.uri)
     replicas = choice.single_token()
     export = session.connection.use(KeyExport)
+    warnings: tuple[str, ...] = ()
     if encoding == _REFERENCE:
         first, data = export.reference_pem(replicas, names[0], seconds=choice.seconds)
     elif encoding in _WEB_FORMATS:
@@ -246,13 +247,13 @@ def export_key(
         is_set = encoding == "jwks" or len(names) > 1
         data = json.dumps({"keys": web_keys} if is_set else web_keys[0]).encode() + b"\n"
     else:
-        first, data = export.public(replicas, names, encoding, seconds=choice.seconds)
+        first, data, warnings = export.public(replicas, names, encoding, seconds=choice.seconds)
     uri = uri_of(first.identity, fingerprint=names[0].uri.fingerprint)
     if out and encoding == _REFERENCE:
         written = write_file(uri, encoding, out, data, secret=True)
     else:
         written = write_or_return(uri, encoding, out, data)
-    return session.show(EXPORTED, replace(written, other_keys=key[1:]))
+    return session.show(EXPORTED, replace(written, other_keys=key[1:]), warnings=warnings)
 
 
 def _trailing_cluster(choice: TokenChoice, words: Sequence[str]) -> str | None:

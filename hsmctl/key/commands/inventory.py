@@ -23,6 +23,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.key.all_keys import AllKeyListings
+from hsmctl.key.cluster_keys import keys_on_some_hsms, uneven_key_warnings
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.key_table import KeyRow, key_rows
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
@@ -77,6 +78,7 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     view = replace(INVENTORY, exports={Format.CSV: _csv, Format.CYCLONEDX: lambda _: _cbom(session, listing)})
     says_scope = out is not None or session.out.format in (Format.TABLE, Format.WIDE)
     warnings = _gap_warnings(listing, says_scope=says_scope)
+    warnings += uneven_key_warnings(keys_on_some_hsms(visible.keys, listing.reports), listing.replica.cluster_id)
     has_failed = visible.unreadable or (listing.scope and listing.scope.has_failed)
     show = partial(
         session.show, view, document, warnings=warnings, code=ExitCode.PARTIAL if has_failed else ExitCode.OK

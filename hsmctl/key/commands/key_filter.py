@@ -69,6 +69,11 @@ class KeyFilter:
         """The names or patterns of its `owner:` terms that are not negated."""
         return tuple(term.value for term in self._filter.conditions if term.name == "owner" and term.wanted)
 
+    @property
+    def needs_reports(self) -> bool:
+        """Whether a term is about something that only cloudhsm-cli knows."""
+        return any(condition.name in REPORTED for condition in self._conditions)
+
     def may_select_keys_of(self, user: str) -> bool:
         """Whether no `owner:` term rules out this user."""
         owner_terms = (term for term in self._filter.conditions if term.name == "owner")

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import brief, printable
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Page
@@ -130,8 +131,10 @@ RANDOM_COLUMNS = (COLUMNS.index("id"), COLUMNS.index("fingerprint"))
 """The filter of a change searches these only if it names them."""
 
 
-def key_table(keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeySharing] | None = None) -> list[str]:
-    """The rows as a table; owners add a column, and so does each part of `sharing`, by URI."""
+def key_table(
+    keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeySharing] | None = None, uneven: Collection[str] = ()
+) -> list[str]:
+    """The rows as a table; owners add a column, as do each part of `sharing` and the `uneven` keys, by URI."""
     cells = {uri: key_sharing.cells for uri, key_sharing in (sharing or {}).items()}
 
     def reported(title: str) -> Column[KeyRow]:
@@ -140,6 +143,8 @@ def key_table(keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeyShari
     sharing_columns = {title: reported(title) for title in SHARING_TITLES if cells}
     if any(row.owner for row in keys):
         sharing_columns["owner"] = Column(title="OWNER", cell=lambda row: printable(row.owner or "–"))
+    if marks := dict.fromkeys(uneven, f"{Mark.BAD.glyph} not on every HSM"):
+        sharing_columns["sync"] = Column(title="SYNC", cell=lambda row: marks.get(row.uri, ""))
     columns: tuple[Column[KeyRow], ...] = (
         Column(title="LABEL", cell=lambda row: brief(row.label) or "–", shrinks=True),
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),

@@ -13,6 +13,7 @@ import click
 from hsmctl.base.command import SAME_CLUSTER, Command, joined
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.base.settings.tokens import names_aws
 from hsmctl.base.text_format import counted, printable, shell_word, shortened, some, user_names
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
@@ -20,6 +21,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.commands.key_table import (
     KeyRow,
     KeySharing,
@@ -31,6 +33,8 @@ from hsmctl.key.commands.key_table import (
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.key_problems import KeyProblems, cluster_of
 from hsmctl.key.keys import Keys
+from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 from hsmctl.token.io.agent_tokens import Token
@@ -44,8 +48,6 @@ from hsmctl.token.token_opener import find_one
 
 if TYPE_CHECKING:
     from hsmctl.key.commands.key_filter import KeyFilter
-    from hsmctl.key.rules.lint_rules import Doubt
-    from hsmctl.key.rules.sharing import Reports
 
 _SORTS: Mapping[str, Callable[[Key], tuple[object, ...]]] = {
     "label": lambda key: (key.identity.label, key.identity),
@@ -80,6 +82,8 @@ class KeyList:
     """Whether the keys of other crypto users were asked for."""
     key_scope: KeyScope | None = None
     """Whose keys were listed, before filter and limit; null for a token that is no cluster."""
+    not_on_every_hsm: tuple[str, ...] | None = None
+    """The URIs of the keys that an HSM lacks; null unless cloudhsm-cli has answered."""
 
 
 class _Listed(NamedTuple):
@@ -94,6 +98,8 @@ class _Listed(NamedTuple):
     """A warning about keys that were asked for and are missing."""
     has_failed: bool = False
     """Whether a failure has caused that."""
+    count_warnings: tuple[str, ...] = ()
+    """What AWS's counts say about keys that the answering HSM may lack."""
 
 
 class _Answer(NamedTuple):
@@ -121,7 +127,7 @@ class KeyShown:
     sharing_unknown: str | None = None
     """Why it is unknown."""
     problems: tuple[str, ...] = ()
-    """What sync checks have found about keys with its label, and nothing has closed."""
+    """What sync checks have found about keys with its label, and nothing has closed; else what cloudhsm-cli says."""
 
 
 @verb(
@@ -248,7 +254,8 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
             check = Command("sync check", cluster=cluster_of(replicas[0]))
             raise Conflict(str(error), "; ".join(problems), "do not create it again; see " + check) from error
         raise
-    return session.show(SHOWN, replace(document, problems=_problems(session, replica, matched.identity.label)))
+    problems = _problems(session, replica, matched.identity.label) or document.problems
+    return session.show(SHOWN, replace(document, problems=problems))
 
 
 def _problems(session: Session, replica: Replica, label: bytes, reference: str = "") -> tuple[str, ...]:
@@ -280,14 +287,21 @@ def _find_shown(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, KeySh
         return replicas[0], *_shown_by_cli(choice, replicas[0], name)
     choice.note_answer(replica)
     if replica.cluster_id and matched.key_type:
-        sharing, why = _sharing(choice, replica, [matched], [document.key])
-        if sharing and document.key.uri in sharing:
-            document = replace(document, sharing=sharing[document.key.uri])
-        else:
-            document = replace(
-                document, sharing_unknown=why or "cloudhsm-cli lists no key or several keys that match it"
-            )
+        from hsmctl.key.cluster_keys import ClusterKeys  # slow to import; a token does not need it
+
+        try:
+            (report,) = choice.session.connection.use(ClusterKeys).reports(replica, [matched], choice.seconds)
+        except HsmctlError as error:
+            return replica, matched, replace(document, sharing_unknown=f"{error.what}: {error.why}")
+        document = _with_report(document, report)
     return replica, matched, document
+
+
+def _with_report(document: KeyShown, report: ReportedKey | None) -> KeyShown:
+    if report is None:
+        return replace(document, sharing_unknown="cloudhsm-cli lists no key or several keys that match it")
+    problems = ("not on every HSM, as cloudhsm-cli reports",) if report.is_on_some_hsms else ()
+    return replace(document, sharing=KeySharing.of(report), problems=problems)
 
 
 def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
@@ -317,7 +331,7 @@ def _shown_by_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> tuple
     matched = _key_of_only_pair(name, keys) or choose(name, keys, (), replica.name)
     report = dict(reported)[matched]
     row = key_row(matched, "", name.uri.fingerprint)
-    document = KeyShown(replica=replica.name, key=row, values=public_values(report), sharing=KeySharing.of(report))
+    document = _with_report(KeyShown(replica=replica.name, key=row, values=public_values(report)), report)
     if matched.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
         document = _with_other_half(document, matched, keys)
     return matched, document
@@ -331,29 +345,27 @@ def _with_other_half(document: KeyShown, key: Key, keys: Sequence[Key]) -> KeySh
     return document
 
 
-def _sharing(
-    choice: TokenChoice,
-    replica: Replica,
-    keys: Sequence[Key],
-    rows: Sequence[KeyRow],
-    reported: Reports | Doubt | None = None,
-) -> tuple[dict[str, KeySharing] | None, str | None]:
-    """The sharing of keys by the URIs of their rows, or why it is unknown; cloudhsm-cli is asked unless `reported`."""
-    from hsmctl.key.cluster_keys import ClusterKeys, only_match  # slow to import; a plain list does not need them
-    from hsmctl.key.rules.lint_rules import Doubt
+def _with_reports(answer: _Answer, listed: _Listed, rows: Sequence[tuple[Key, KeyRow]], *, sharing: bool) -> _Answer:
+    """Add which of the shown keys an HSM lacks, and their `sharing`; `rows` are those before filter and limit."""
+    document = answer.document
+    reports = listed.reports
+    sharing = sharing and bool(document.keys)
+    if isinstance(reports, Doubt) and sharing:
+        return answer._replace(document=replace(document, sharing_unknown=reports.why))
+    if reports is None or isinstance(reports, Doubt):
+        return answer
+    from hsmctl.key.cluster_keys import keys_on_some_hsms, only_match, uneven_key_warnings  # slow to import
 
-    if isinstance(reported, Doubt):
-        return None, reported.why
-    if reported is not None:
-        reports = [only_match(key, reported) for key in keys]
-    else:
-        try:
-            reports = choice.session.connection.use(ClusterKeys).reports(replica, keys, choice.seconds)
-        except HsmctlError as error:
-            return None, f"{error.what}: {error.why}"
-    uri_counts = Counter(row.uri for row in rows)  # two owners can have the same key under the same name
-    pairs = zip(rows, reports, strict=True)
-    return {row.uri: KeySharing.of(report) for row, report in pairs if report and uri_counts[row.uri] == 1}, None
+    shown_uris = {row.uri for row in document.keys}
+    uris = {key: row.uri for key, row in rows if row.uri in shown_uris}
+    uneven = keys_on_some_hsms(tuple(uris), reports)
+    document = replace(document, not_on_every_hsm=tuple(uri for key, uri in uris.items() if key in uneven))
+    if sharing:
+        uri_counts = Counter(row.uri for _, row in rows)  # two owners can have the same key under the same name
+        matches = {uri: only_match(key, reports) for key, uri in uris.items() if uri_counts[uri] == 1}
+        document = replace(document, sharing={uri: KeySharing.of(report) for uri, report in matches.items() if report})
+    warnings = answer.warnings + uneven_key_warnings(uneven, listed.replica.cluster_id)
+    return answer._replace(document=document, warnings=warnings)
 
 
 def _no_match(document: KeyList, terms: str) -> str:
@@ -375,6 +387,10 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
         all_users = all_users or bool(key_filter.owners and not choice.user)
     listed = _keys_of_all_users(choice, key_filter) if all_users else _keys_of_one_user(choice)
     replica = listed.replica
+    sharing = sharing or choice.session.out.format is Format.WIDE
+    needs_reports = sharing or (key_filter is not None and key_filter.needs_reports)
+    if needs_reports and replica.cluster_id and listed.reports is None:
+        listed = _ask_cli(choice, listed)
     inventory = listed.inventory
     choice.note_answer(replica)
     keys = sorted(inventory.keys, key=_SORTS[sort])
@@ -388,29 +404,37 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
         warnings = matches.warnings
     if listed.gap:
         warnings += ("the list is incomplete: " + listed.gap,)
-    warnings += _missing_key_warnings(choice.session, listed)
-    matching = matching[:limit]
-    wants_sharing = sharing or choice.session.out.format is Format.WIDE
-    sharing_by_uri = None
-    why = None
-    if matching and replica.cluster_id and wants_sharing:
-        sharing_by_uri, why = _sharing(choice, replica, keys, rows, listed.reports)
-    if sharing_by_uri:
-        sharing_by_uri = {row.uri: sharing_by_uri[row.uri] for row in matching if row.uri in sharing_by_uri}
+    warnings += _missing_key_warnings(choice.session, listed) or listed.count_warnings
     document = KeyList(
         replica=replica.name,
         user=inventory.user,
         taken_at=inventory.taken_at,
         total=inventory.total,
-        keys=tuple(matching),
+        keys=tuple(matching[:limit]),
         seen=len(rows),
         unreadable=len(inventory.unreadable),
-        sharing=sharing_by_uri,
-        sharing_unknown=why,
         all_users=all_users,
         key_scope=listed.scope,
     )
-    return _Answer(document, warnings, listed.has_failed)
+    answer = _Answer(document, warnings, listed.has_failed)
+    return _with_reports(answer, listed, tuple(zip(keys, rows, strict=True)), sharing=sharing)
+
+
+def _ask_cli(choice: TokenChoice, listed: _Listed) -> _Listed:
+    """Add the reports of cloudhsm-cli, and the keys that the answering HSM lacks, unless that HSM was asked for."""
+    from hsmctl.key.cluster_keys import ClusterKeys  # slow to import; a plain list does not need it
+
+    try:
+        reported = choice.session.connection.use(ClusterKeys).listed_with_reports(listed.replica, choice.seconds)
+    except HsmctlError as error:
+        return listed._replace(reports=Doubt(f"{error.what}: {error.why}", error.hint))
+    listed = listed._replace(reports=reports_of(report for _, report in reported))
+    if choice.name and listed.replica.is_single_hsm:
+        return listed
+    identities = {key.identity for key in listed.inventory.keys}
+    left_out = [key for key, report in reported if report.is_on_some_hsms and key.identity not in identities]
+    inventory = replace(listed.inventory, keys=(*listed.inventory.keys, *left_out))
+    return listed._replace(inventory=inventory, count_warnings=())
 
 
 def _missing_key_warnings(session: Session, listed: _Listed) -> tuple[str, ...]:
@@ -425,7 +449,7 @@ def _missing_key_warnings(session: Session, listed: _Listed) -> tuple[str, ...]:
 
 
 def _keys_of_one_user(choice: TokenChoice) -> _Listed:
-    """The other users are named only where that costs no time: on a client host, while its library lists the keys."""
+    """List one user's keys. AWS's counts, and on a client host the other users' names, are read at the same time."""
     connection = choice.session.connection
     replicas = choice.replicas()
     read_users = None
@@ -434,6 +458,11 @@ def _keys_of_one_user(choice: TokenChoice) -> _Listed:
 
         connection.login(replicas[0])  # a prompt comes before the other thread can write
         read_users = connection.use(KeyOwners).users_ahead(replicas[0].cluster_id)
+    read_counts = None
+    if replicas and replicas[0].cluster_id and (replicas[0].is_implied or names_aws(connection.context)):
+        from hsmctl.key.count_gap import CountGapWarnings  # slow to import, and a token does not need it
+
+        read_counts = connection.use(CountGapWarnings).read_ahead(replicas[0].cluster_id)
     listing = connection.use(Keys).list_or_ask_cli(replicas, seconds=choice.seconds, skip_unreadable=True)
     if listing.no_library:
         _say_listed_by_cli(choice, listing.no_library.why)
@@ -441,7 +470,12 @@ def _keys_of_one_user(choice: TokenChoice) -> _Listed:
     scope = None
     if listing.replica.cluster_id:
         scope = token_scope(inventory, _other_users(choice, listing.replica, read_users() if read_users else None))
-    return _Listed(listing.replica, inventory, scope, gap=inventory.gap, has_failed=bool(inventory.unreadable))
+    listed = _Listed(listing.replica, inventory, scope, gap=inventory.gap, has_failed=bool(inventory.unreadable))
+    if listing.reports is not None:
+        return listed._replace(reports=reports_of(listing.reports))
+    if read_counts and listing.replica.cluster_id == replicas[0].cluster_id:
+        return listed._replace(count_warnings=read_counts())
+    return listed
 
 
 def _other_users(choice: TokenChoice, replica: Replica, users: Sequence[str] | None) -> Sequence[UnlistedUser] | None:
@@ -497,7 +531,7 @@ def _list_lines(document: KeyList, page: Page) -> list[str]:
     count = f"{objects} on {document.replica}"
     if len(document.keys) < document.seen:
         count += f"; {len(document.keys):,} shown"
-    lines = [*key_table(document.keys, page, document.sharing), "", count]
+    lines = [*key_table(document.keys, page, document.sharing, document.not_on_every_hsm or ()), "", count]
     if document.all_users and document.key_scope:
         lines.append(document.key_scope.line)
     if document.sharing_unknown:

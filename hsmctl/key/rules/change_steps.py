@@ -118,6 +118,7 @@ class _NewKeyInputs(Inputs):
     id: str
     extractable: str
     attributes: str
+    public_label: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -279,7 +280,10 @@ def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
 
 def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAccess) -> Step:
     """A step that creates the replacement of a key; `token` are the inputs that identify its token."""
-    says = f"create {old.algorithm} {text(spec.label)}, with the uses of {old.identity}"
+    labels = text(spec.label)
+    if spec.public_label:
+        labels += f" and its public key {text(spec.public_label)}"
+    says = f"create {old.algorithm} {labels}, with the uses of {old.identity}"
     new = _NewKeyInputs(
         kind=spec.kind,
         size=spec.size,
@@ -287,6 +291,7 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAc
         id=spec.key_id.hex(),
         extractable=str(spec.extractable),
         attributes=json.dumps(spec.attributes),
+        public_label=spec.public_label.hex() or None,
     )
     if not access.has_quorum:
         return Step(action=KeyAction.MAKE_KEY, says=says, inputs={**new.stored(), **token})
@@ -317,10 +322,13 @@ def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:
         key_id=bytes.fromhex(new.id),
         extractable=new.extractable == "True",
         attributes=json.loads(new.attributes),
+        public_label=bytes.fromhex(new.public_label or ""),
     )
 
 
 def new_identities(spec: KeySpec) -> tuple[Identity, ...]:
     """The identities of the new objects."""
-    classes = (ObjectClass.PRIVATE, ObjectClass.PUBLIC) if spec.kind in PAIRED else (ObjectClass.SECRET,)
-    return tuple(Identity(object_class, spec.key_id, spec.label) for object_class in classes)
+    if spec.kind not in PAIRED:
+        return (Identity(ObjectClass.SECRET, spec.key_id, spec.label),)
+    public = Identity(ObjectClass.PUBLIC, spec.key_id, spec.public_label or spec.label)
+    return Identity(ObjectClass.PRIVATE, spec.key_id, spec.label), public

@@ -58,6 +58,7 @@ def generate_words(spec: KeySpec, access: KeyAccess) -> list[str]:
     """
     check_kind_takes_quorum(spec.kind)
     label = cli_label(spec.label)
+    public_label = cli_label(spec.public_label or spec.label)
 
     def attributes(object_class: ObjectClass) -> list[str]:
         return _attributes(rights_of_spec(spec, object_class), spec.key_id, secret=object_class is ObjectClass.SECRET)
@@ -73,7 +74,7 @@ def generate_words(spec: KeySpec, access: KeyAccess) -> list[str]:
         size = ["rsa", "--modulus-size-bits", spec.size, "--public-exponent", "65537"]
     return [
         *("generate-asymmetric-pair", *size),
-        *("--public-label", label, "--public-attributes", *attributes(ObjectClass.PUBLIC)),
+        *("--public-label", public_label, "--public-attributes", *attributes(ObjectClass.PUBLIC)),
         *("--private-label", label, "--private-attributes", *attributes(ObjectClass.PRIVATE)),
         *_access(access, "private-key"),
     ]

@@ -285,6 +285,8 @@ class Token:
             "extractable": spec.extractable,
             "attributes": spec.attributes,
         }
+        if spec.public_label:
+            wanted["public_label"] = spec.public_label.hex()
         with self._availability_checked("generate", wanted), self._closing_after_errors():
             return parse_keys(next(self._replies("generate", wanted)), self._vendor)
 

@@ -227,6 +227,8 @@ class KeySpec:
     attributes: Mapping[str, Mapping[str, bool]] | None = None
     """The attributes by half: `secret`, `public` and `private`. Uses that are not listed are off.
     None leaves the attributes to the token's library."""
+    public_label: bytes = b""
+    """The label of the public half, if it has one of its own."""
 
 
 def check_spec(spec: KeySpec) -> None:
@@ -241,10 +243,11 @@ def check_spec(spec: KeySpec) -> None:
         raise UsageError(
             f"invalid size {spec.size} for a {spec.kind} key", f"CloudHSM supports {made}", "choose one with --size"
         )
-    if not 1 <= len(spec.label) <= LONGEST_LABEL:
-        raise UsageError(
-            f"invalid label of {len(spec.label)} bytes", f"a label has 1 to {LONGEST_LABEL} bytes", "--label NAME"
-        )
+    for label in (spec.label, spec.public_label or spec.label):
+        if not 1 <= len(label) <= LONGEST_LABEL:
+            raise UsageError(
+                f"invalid label of {len(label)} bytes", f"a label has 1 to {LONGEST_LABEL} bytes", "--label NAME"
+            )
 
 
 def text(raw: bytes) -> str:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hsmctl.token.rules.key import Key, MaterialKind, ObjectClass
 
-_HALF_IN_LABEL = re.compile(rb"private|public|(?<![a-z])(priv|pub)(?![a-z])")
+HALF_IN_LABEL = re.compile(rb"private|public|(?<![a-z])(priv|pub)(?![a-z])")
 
 
 class JoinedBy(StrEnum):
@@ -120,7 +120,7 @@ def _check_value(key: Key) -> bytes:
 
 def _label_stem(key: Key) -> Hashable:
     """The label without the word for its half; keys with an id are not joined by that."""
-    stem = b"" if key.identity.key_id else _HALF_IN_LABEL.sub(b"", key.identity.label.lower())
+    stem = b"" if key.identity.key_id else HALF_IN_LABEL.sub(b"", key.identity.label.lower())
     return tuple(re.findall(rb"[^-_:. ]+", stem))
 
 

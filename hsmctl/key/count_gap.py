@@ -1,0 +1,49 @@
+"""Whether AWS's counts say that the listing of one HSM may lack keys. This needs no login."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hsmctl.base.command import Command
+from hsmctl.base.evidence import Ok
+from hsmctl.base.fanout import FanOut
+from hsmctl.base.text_format import some
+from hsmctl.cluster.rules.count_gaps import by_minute
+from hsmctl.cluster.rules.lasting_gaps import gap_trend
+from hsmctl.connection import Service
+from hsmctl.sync.recent_metrics import RecentMetrics
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
+
+_COUNT_SECONDS = 2.0
+"""A listing that takes longer never waits for CloudWatch."""
+
+
+class CountGapWarnings(Service):
+    """Reads the counts beside a listing. A failure is no error."""
+
+    def read_ahead(self, cluster_id: str) -> Callable[[], tuple[str, ...]]:
+        """Start to read the counts; the returned function gives the warning about a lasting gap, if there is one."""
+        _ = self.account  # made now, so that both threads use the same answers
+        deadline = self.clock.monotonic() + _COUNT_SECONDS
+        reading = FanOut([cluster_id], self._read_warnings, self.clock)
+
+        def warnings() -> tuple[str, ...]:
+            for _, outcome in reading.outcomes(deadline):
+                if isinstance(outcome, Ok):
+                    return outcome.value
+            return ()
+
+        return warnings
+
+    def _read_warnings(self, cluster_id: str) -> tuple[str, ...]:
+        cluster = self.account.anywhere(cluster_id)
+        hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
+        if len(hsm_ids) < 2:
+            return ()
+        samples = RecentMetrics(self.connection, [cluster]).samples(KEY_METRIC, hsm_ids)
+        gaps = gap_trend(by_minute(samples, hsm_ids), self.clock.now()).lasting
+        if not gaps:
+            return ()
+        since = min(gap.since for gap in gaps.values())
+        why = f"AWS has counted fewer on {some(sorted(gaps))} since {since:%H:%M} UTC"
+        return (f"the list may lack keys: {why}; see " + Command("sync check", cluster=cluster_id),)

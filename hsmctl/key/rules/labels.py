@@ -1,0 +1,75 @@
+"""Which keys keep their labels although a token may not list them, and how the halves of a new pair are labelled."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from os.path import commonprefix
+
+from hsmctl.base.command import Command
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL
+from hsmctl.key.rules.sharing import reported_identity
+from hsmctl.token.rules.key import Identity, ObjectClass, text
+from hsmctl.token.rules.key_pairs import HALF_IN_LABEL
+
+
+def labels_of_uneven_keys(
+    cluster_id: str, new: Sequence[Identity], reports: Iterable[ReportedKey], own: Collection[str] = ()
+) -> tuple[Precondition, ...]:
+    """A failed check for each label of the `new` objects that belongs to a key which not every HSM has.
+
+    The keys with the `own` references do not count. Keys that every HSM has are found on the token.
+    """
+    failures = {}
+    for report in reports:
+        holder = reported_identity(report)
+        if holder is None or report.coverage == FULL or not report.token or report.reference in own:
+            continue
+        if any(_clashes(identity, holder) for identity in new):
+            label = text(holder.label)
+            why = f"cloudhsm-cli lists the {holder.object_class} {report.reference}, which is not on every HSM"
+            check = Command("sync check", cluster=cluster_id)
+            failures[label] = kept_label(label, why, "choose another label; to repair that key, start with " + check)
+    return tuple(failures.values())
+
+
+def kept_label(label: str, why: str, fix: str) -> Precondition:
+    """The failed check of a label that a missing key keeps."""
+    return Precondition(
+        what=f"no missing key has the label {label}",
+        problem=f"label {label} is in use by a missing key",
+        holds=False,
+        why=why,
+        fix=fix,
+        group="a missing key has the label",
+        key_label=label,
+    )
+
+
+def _clashes(new: Identity, holder: Identity) -> bool:
+    """Whether two keys would have one label. The first half of a pair may still be on its way to the other HSMs."""
+    are_halves = {new.object_class, holder.object_class} == {ObjectClass.PRIVATE, ObjectClass.PUBLIC}
+    is_same_pair = are_halves and new.key_id == holder.key_id
+    return bool(new.label) and new.label == holder.label and not is_same_pair
+
+
+def public_label_like(private: bytes, public: bytes, new_private: bytes) -> bytes:
+    """The label that goes with `new_private` as `public` goes with `private`; two labels never become one."""
+    if private == public or not private:
+        return new_private
+    stem = commonprefix([private, public])  # noqa: RUF071 - labels are no paths
+    private_ending = private.removeprefix(stem)
+    public_word = HALF_IN_LABEL.search(public.lower())
+    new_word = HALF_IN_LABEL.search(new_private.lower())
+    label = b""
+    if stem and new_private.endswith(private_ending):
+        label = new_private.removesuffix(private_ending) + public.removeprefix(stem)
+    elif public.endswith(private):
+        label = public.removesuffix(private) + new_private
+    elif public_word and new_word:
+        word = public[public_word.start() : public_word.end()]
+        label = new_private[: new_word.start()] + word + new_private[new_word.end() :]
+    if label in (b"", new_private):
+        return new_private + b"-pub"
+    return label

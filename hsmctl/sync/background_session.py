@@ -1,0 +1,90 @@
+"""A session of cloudhsm-cli that a thread starts and logs in, beside the work on a cluster's token."""
+
+from __future__ import annotations
+
+import queue
+import threading
+from collections.abc import Callable
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from hsmctl.base.alarm import time_limit_error
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import FanOut
+from hsmctl.connection import Connection
+from hsmctl.host.rules.user import Role
+from hsmctl.token.login import Login
+from hsmctl.token.rules.key_availability import with_likely_cause
+from hsmctl.token.rules.replica import Replica
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
+    from hsmctl.host.io.console_chooser import ConsoleChooser
+
+T = TypeVar("T")
+_CLOSING_SECONDS = 2.0
+
+
+class BackgroundSession:
+    """Answers questions in turn, as the crypto user of a token. The first error ends it."""
+
+    def __init__(self, connection: Connection, replica: Replica) -> None:
+        self.cluster_id = replica.cluster_id
+        self.host = ""
+        self.connected_hsms: int | None = None
+        """None until cloudhsm-cli has started."""
+        self._clock = connection.clock
+        self._may_log_in = threading.Event()
+        self.is_closed = False
+        self._is_logged_in = False
+        self._questions: queue.SimpleQueue[Callable[[CliSession], None] | None] = queue.SimpleQueue()
+        self._end: Future[None] = Future()
+        self._error: Exception = with_likely_cause(time_limit_error())
+        serve = partial(self._serve, connection.console, connection.login(replica))
+        self._thread = FanOut([replica.cluster_id], serve, connection.clock)
+
+    def log_in(self) -> None:
+        """Let cloudhsm-cli log in. It waits for the token to accept the password, which tells more about a refusal."""
+        self._may_log_in.set()
+
+    def ask(self, question: Callable[[CliSession], T], deadline: float) -> Callable[[], T]:
+        """Start a question. The returned function waits for its answer, or raises the session's error."""
+        answer: Future[T] = Future()
+        self._questions.put(lambda session: answer.set_result(question(session)))
+        self.log_in()
+        return partial(self._wait_for, answer, deadline)
+
+    def close(self) -> None:
+        """End the thread. A login that is under way is waited for, so that a refusal is recorded."""
+        is_logging_in = self._may_log_in.is_set() and not self._is_logged_in
+        self.is_closed = True
+        self._may_log_in.set()
+        self._questions.put(None)
+        if is_logging_in:
+            wait([self._end], _CLOSING_SECONDS)
+
+    def _wait_for(self, answer: Future[T], deadline: float) -> T:
+        events: list[Future[Any]] = [answer, self._end]
+        wait(events, max(0.0, deadline - self._clock.monotonic()), FIRST_COMPLETED)
+        if answer.done():
+            return answer.result()
+        for _, outcome in self._thread.outcomes(deadline):
+            if isinstance(outcome, Failed):
+                self._error = outcome.error
+        raise self._error
+
+    def _serve(self, chooser: ConsoleChooser, login: Login, cluster_id: str) -> None:
+        try:
+            with chooser.open(cluster_id) as console:
+                self.host = console.host
+                self.connected_hsms = len(console.hsms())
+                self._may_log_in.wait()
+                if self.is_closed:
+                    return
+                with console.login(login, Role.CRYPTO_USER) as session:
+                    self._is_logged_in = True
+                    while question := self._questions.get():
+                        question(session)
+        finally:
+            self._end.set_result(None)
