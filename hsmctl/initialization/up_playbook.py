@@ -116,9 +116,7 @@ class UpSteps(Service):
         try:
             return (yield from create(step, results))
         except CloudHsmRefusal:
-            if _is_settled(self._cluster(results)):
-                raise
-        yield from self.use(Clusters).wait(results["cluster_id"], _is_settled, _HSM_SECONDS)
+            yield from self.use(Clusters).wait(results["cluster_id"], _is_settled, _HSM_SECONDS)
         return (yield from create(step, results))
 
     def _provide(self, step: Step, _: StepResults) -> Wait[StepResults]:

@@ -65,7 +65,7 @@ def without_limit(command: click.Command) -> set[str]:
 
 
 def test_every_command_that_ends_by_itself_has_a_time_limit() -> None:
-    assert without_limit(root) == {"ui", "help", "setup"}  # they wait for a person
+    assert without_limit(root) == {"ui", "help"}  # they wait for a person
 
 
 def test_a_change_at_its_time_limit_says_how_to_resume_it(tmp_path) -> None:

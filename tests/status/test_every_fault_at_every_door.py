@@ -238,7 +238,7 @@ def _shown_elsewhere(world: FaultyWorld, code: int, names: set[str], file: Path)
     nagios = ask(world, "status", "-o", "nagios")
     assert (nagios.code == 0) == (code == 0)
     assert ask(world, "metrics", "write", str(file)).code == (3 if code in (3, 4) else 0)
-    if code == 3:
+    if code in (3, 4):
         assert "hsmctl_place_read" in file.read_text()
         return
     assert 'subject="users"' in file.read_text()
