@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Denied, MfaRequired
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Plan, Step
@@ -52,7 +53,7 @@ class Admins(Service):
         login, factor = self._credentials(access, password)
         with self.connection.console.open(access.cluster_id, access.host) as console:
             yield f"logging in as {login.user} on {console.host}"
-            with console.login(login, role, factor) as session:
+            with _session(console, login, role, factor) as session:
                 approval = None
                 if service is not None:
                     request = ApprovalRequest(
@@ -77,7 +78,7 @@ class Admins(Service):
         login, factor = self._credentials(access)
         with (
             self.connection.console.open(access.cluster_id, access.host) as console,
-            console.login(login, role, factor) as session,
+            _session(console, login, role, factor) as session,
         ):
             yield console, session
 
@@ -162,3 +163,13 @@ class AdminPlans(Service):
         """Open cloudhsm-cli on the client host of a step."""
         access = AdminAccess.of(step.inputs)
         return self.connection.console.open(access.cluster_id, access.host)
+
+
+@contextmanager
+def _session(console: CliConsole, login: Login, role: Role, factor: SigningKey | None) -> Iterator[CliSession]:
+    """A login of the commands that have an option for the MFA key."""
+    try:
+        with console.login(login, role, factor) as session:
+            yield session
+    except MfaRequired as error:
+        raise Denied(error.what, error.why, "give its private key: --admin-key FILE") from error

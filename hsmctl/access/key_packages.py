@@ -163,7 +163,10 @@ class KeyPackages(Service):
             wheels = self._fetch(_wheel_set(inputs.host, python), inputs.wheels)
             python = self.connection.clients.python(inputs.host, (), wheels)
         if python.problem:
-            fix = "the login needs 10 MB in its home folder, on a file system without noexec"
+            fix = (
+                "the login needs 10 MB in its home folder, on a file system without noexec; "
+                "where fapolicyd runs, an administrator must allow the files below ~/.local/share/hsmctl"
+            )
             raise Conflict(f"python-pkcs11 was not installed on {inputs.host}", python.problem, fix)
         return {}
 

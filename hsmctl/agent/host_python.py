@@ -27,7 +27,7 @@ def load_package() -> str:
         return reason
     try:
         __import__("pkcs11._pkcs11")
-    except ImportError as error:
+    except (ImportError, PermissionError) as error:  # fapolicyd refuses to open files that it does not trust
         return f"{sys.executable} cannot import python-pkcs11: {error}"
     return ""
 

@@ -8,6 +8,7 @@ A command, and a sentence with commands in it, is also its own text, so it fits 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import takewhile
@@ -42,6 +43,8 @@ _CLUSTER_BY_NAME = frozenset({
 _CONTEXT_OPTIONS = ("--context", "--region")
 """A command's own values for these count before those of the run."""
 _TOKEN_OPTIONS = ("--on", "--crypto-user")
+_CONFIRM = "--confirm"
+_NEXT_CLAUSE = re.compile(r"[,;] (?=(?:or|if|then|else)\b)")
 
 
 class Blank(str):
@@ -151,11 +154,25 @@ class Command(Advice):
             return self
         typed = context.typed
         if self.repeats and typed is not None and typed.verb == self.verb:
-            return typed.changed(*self.arguments, cluster=self.cluster, options=self.options, context=context)
+            return self._repeat(typed, context)
         if typed is not None and typed.takes_token and self.takes_token:
             token_options = {option: typed.options[option] for option in _TOKEN_OPTIONS if option in typed.options}
             return self.changed(options={**token_options, **self.options}, context=context)
         return self.changed(context=context)
+
+    def _repeat(self, typed: Command, context: ShellContext) -> Command:
+        """The typed command with these changes.
+
+        A typed confirmation keeps the arguments that it fits. A command about something else brings its own, which
+        only ever replaces a typed one.
+        """
+        arguments = self.arguments
+        options = dict(self.options)
+        if _CONFIRM not in typed.options:
+            options.pop(_CONFIRM, None)
+        elif _CONFIRM not in options:
+            arguments = typed.arguments or arguments
+        return typed.changed(*arguments, cluster=self.cluster, options=options, context=context)
 
     @property
     def takes_token(self) -> bool:
@@ -254,6 +271,22 @@ def joined(separator: str, texts: Iterable[str]) -> str:
     advice = Advice("".join(parts))
     advice.parts = tuple(parts)
     return advice
+
+
+def advice_lines(label: str, text: str) -> list[str]:
+    """Advice behind a label such as `hint: `. What follows a command gets its own line, so that it is not pasted."""
+    lines = [label]
+    has_command = False
+    for part in parts_of(text):
+        if isinstance(part, Command | AwsCommand):
+            has_command = True
+        elif has_command and (clause := _NEXT_CLAUSE.search(part)):
+            lines[-1] += part[: clause.start()]
+            lines.append(" " * len(label) + part[clause.end() :])
+            has_command = False
+            continue
+        lines[-1] += part
+    return lines
 
 
 def change_commands(text: str, change: Callable[[Command], str]) -> str:

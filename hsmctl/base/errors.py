@@ -91,6 +91,10 @@ class PinRefused(Denied):
     """The HSM or token refused a PIN (CKR_PIN_*); a user has only a few attempts."""
 
 
+class MfaRequired(Denied):
+    """A user has MFA, and the login has no key for it."""
+
+
 class LoginBlocked(Denied):
     """hsmctl did not try a PIN, because it was refused before."""
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from hsmctl.base.cluster_names import ClusterNames
+from hsmctl.base.command import advice_lines
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clipped, lasting
 from hsmctl.change.rules.event import OperationFinished
@@ -228,7 +229,7 @@ def _precondition_lines(precondition: PreconditionRow, *, wide: bool) -> Iterato
     if precondition.waived:
         yield f"    overridden: {precondition.waived}"
     elif not precondition.holds and precondition.way_out:
-        yield f"    next: {precondition.way_out}"
+        yield from advice_lines("    next: ", precondition.way_out)
 
 
 def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:

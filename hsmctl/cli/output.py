@@ -20,7 +20,7 @@ from typing import BinaryIO, TextIO, TypeVar, assert_never
 import click
 
 from hsmctl.base.cluster_names import ClusterNames
-from hsmctl.base.command import ShellContext
+from hsmctl.base.command import ShellContext, advice_lines
 from hsmctl.base.errors import DeviceError, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.json_encoding import encoded, indented
 from hsmctl.base.marks import Mark
@@ -235,7 +235,8 @@ class Output:
             self._say_hint(hint)
 
     def _say_hint(self, hint: str) -> None:
-        self.say(f"hint: {self.runnable(hint)}")
+        for line in advice_lines("hint: ", self.runnable(hint)):
+            self.say(line)
 
     @property
     def interactive(self) -> bool:

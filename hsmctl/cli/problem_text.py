@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from hsmctl.base.command import advice_lines
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 
@@ -41,7 +42,7 @@ def with_next_steps(table_lines: Sequence[str], steps: Sequence[str | None]) -> 
     for line, step in zip(table_lines[1:], steps, strict=True):
         yield line
         if step:
-            yield "   next: " + step
+            yield from advice_lines("   next: ", step)
 
 
 def _step_lines(steps: Iterable[Fix]) -> Iterator[str]:
@@ -51,7 +52,7 @@ def _step_lines(steps: Iterable[Fix]) -> Iterator[str]:
         if step.command and step.says not in ("", said):
             said = step.says
             yield f"  {said[0].upper()}{said[1:].removesuffix('.')}."
-        yield "  next: " + (step.command or step.says)
+        yield from advice_lines("  next: ", step.command or step.says)
 
 
 def _merge_places(problems: Iterable[ProblemText]) -> Iterable[ProblemText]:

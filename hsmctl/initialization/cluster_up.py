@@ -544,9 +544,9 @@ class ClusterUp(Service):
     def _warnings(self, cluster: Cluster, request: UpRequest, target: UpTarget, anchor: str | None) -> Iterator[str]:
         if not cluster.cluster_id:
             for other in filter(needs_activation, self.account.described()):
-                yield f"{other.cluster_id} is {other.state}; to finish it instead: " + Command(
-                    "cluster up", other.cluster_id, cluster=None
-                )
+                options = {"--confirm": other.cluster_id, "--from-backup": ""}
+                finish = Command("cluster up", other.cluster_id, cluster=None, options=options, repeats=True)
+                yield f"{other.cluster_id} is {other.state}; to finish it instead: " + finish
         if needs_signature(cluster):
             if anchor:
                 yield from expiry_warnings(self.use(CertificateChecker).describe(anchor).expires, self.clock.now())

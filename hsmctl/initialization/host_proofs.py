@@ -148,12 +148,13 @@ class HostProofs(Service):
         if admitted is None:
             return Proofs(warnings=(f"{unknown}; it allows {', '.join(sources)}",))
         name = cluster.cluster_id or cluster.name
+        admit = {"--admit": (*peers, prefix or Blank("GROUP"))}
         check = Precondition(
             what=f"the cluster's security group will allow {host}",
             problem=f"the cluster's security group will not allow {host}",
             holds=admitted,
             why=f"it allows {', '.join(sources) or 'only the HSMs'}",
-            fix=Command("cluster up", name, cluster=None, options={"--admit": prefix or Blank("GROUP")}, repeats=True)
+            fix=Command("cluster up", name, cluster=None, options=admit, repeats=True)
             + ", or "
             + waive(ALLOW_UNREACHABLE),
             waiver=ALLOW_UNREACHABLE,

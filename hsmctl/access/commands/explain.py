@@ -23,7 +23,7 @@ _LONGEST = 64 * MIB
     "hsmctl explain CKR_FUNCTION_FAILED",
     "hsmctl explain 0xA4",
     'hsmctl explain "Received error response code from Server. Response Code: 187"',
-    "hsmctl explain - < /opt/cloudhsm/run/cloudhsm-pkcs11.log",
+    "hsmctl explain - < /opt/cloudhsm/run/cloudhsm-pkcs11.log.2026-10-05",
 )
 @click.argument("text", nargs=-1, required=True)
 def noun(session: Session, text: tuple[str, ...]) -> int:
@@ -61,5 +61,5 @@ VIEW: View[tuple[Explanation, ...]] = View(
     lines=_lines,
     names=lambda explanations: [explanation.found for explanation in explanations],
     items=lambda explanations: explanations,
-    nothing="unknown error; the log on the client host may say more: /opt/cloudhsm/run",
+    nothing="unknown error; the log on the client host may say more: /opt/cloudhsm/run/cloudhsm-*.log*",
 )

@@ -82,9 +82,14 @@ def table(raw: object, what: str, _: Path) -> dict[str, object]:
     return raw
 
 
+def _key_name(what: str) -> str:
+    """The full name of a key without the file before it."""
+    return re.split(r": (?=context\b|ui\b)", what, maxsplit=1)[-1]
+
+
 def _example(what: str) -> str:
     """How to correct the key of this full name, such as `FILE: context.prod.clients[0].port`."""
-    name = re.split(r": (?=context\b|ui\b)", what, maxsplit=1)[-1]
+    name = _key_name(what)
     if not re.search(r"\.(clients|tokens|waivers)\[\d+\]$", name) or ".cluster." in name:
         name = re.sub(r"\[\d+\]$", "", name)  # a list of values is set as a whole
     if name.startswith("ui."):
@@ -172,6 +177,8 @@ def _waivers(raw: object, what: str, path: Path) -> tuple[Waiver, ...]:
 
 def _entries(raw: object, what: str, path: Path, keys: Keys) -> list[dict[str, Any]]:
     """The tables of a list; two tables cannot have the same name."""
+    if isinstance(raw, dict):
+        raise UsageError(what, "not a list", f"begin each entry with two brackets: [[{_key_name(what)}]]")
     places = [(f"{what}[{place}]", entry) for place, entry in enumerate(_list(raw, what))]
     rows = [_values(table(entry, where, path), keys, where, path) for where, entry in places]
     names = [row["name"] for row in rows if "name" in row]

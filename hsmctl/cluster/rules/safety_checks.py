@@ -151,7 +151,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=count >= 2 or not takes_active,
         inputs=leaving.inputs,
         why=f"currently {len(cluster.active_hsms)}",
-        fix="add an HSM first (" + Command("hsm add", cluster=cluster.cluster_id) + "), or " + waive("--allow-outage"),
+        fix="add an HSM first: " + Command("hsm add", cluster=cluster.cluster_id) + ", or " + waive("--allow-outage"),
         waiver="--allow-outage",
     )
 
@@ -170,9 +170,9 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=zones_after >= min(2, zones_before) or zones_after == 0,
         inputs=leaving.inputs,
         why=f"currently {zones_before}",
-        fix="add an HSM in another AZ first ("
+        fix="add an HSM in another AZ first: "
         + Command("hsm add", cluster=cluster.cluster_id)
-        + "), or "
+        + ", or "
         + waive("--allow-single-az"),
         waiver="--allow-single-az",
     )
@@ -185,9 +185,9 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
         what=f"there is a READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
         problem=f"there is no READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
         holds=False,
-        fix="AWS takes a backup when an HSM is added or removed, so first scale to another size that is not 0 ("
+        fix="AWS takes a backup when an HSM is added or removed, so first scale to another size that is not 0: "
         + Command("cluster scale", cluster=cluster.cluster_id, options={"--to": Blank("N")})
-        + "), or rely on the backup of this removal with "
+        + ", or rely on the backup of this removal with "
         + waive("--allow-old-backup"),
         waiver="--allow-old-backup",
     )
@@ -335,9 +335,9 @@ def equal_counts(
         problem="the HSMs hold different numbers of token keys",
         holds=False,
         grade=Grade.INFERRED,
-        fix="wait until CloudHSM has copied the keys ("
+        fix="wait until CloudHSM has copied the keys: "
         + Command("sync check", cluster=SAME_CLUSTER)
-        + "), or "
+        + ", or "
         + waive("--allow-unequal"),
         waiver="--allow-unequal",
     )

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, MfaRequired, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.approval import LoginGate, SigningKey
@@ -220,7 +220,7 @@ class CliConsole:
         user = find(self.users(), login.user)
         check_may_log_in(user, role)
         if user.mfa and factor is None:
-            raise Denied(f"user {user.name}", "it uses MFA", "give its private key: --admin-key FILE")
+            raise MfaRequired(f"user {user.name}", "it uses MFA", "this command needs a user without MFA")
 
     def _log_in(
         self,

@@ -122,7 +122,7 @@ SDK_LOG_MESSAGES = (
 
 _LONGEST = 300
 """How many characters of a message are passed on."""
-_LOG = "read the log on that host: /opt/cloudhsm/run/cloudhsm-cli.log"
+_LOG = "read the log on that host: /opt/cloudhsm/run/cloudhsm-cli.log*"
 
 ALREADY_IN_HSM = "Trust anchor is already installed in Hsm"
 """cloudhsm-cli prints this with error_code 1 although it added the anchor to the HSMs that lacked it (measured)."""

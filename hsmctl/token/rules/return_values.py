@@ -63,7 +63,7 @@ OK|The call succeeded.|Nothing is wrong.|no action needed
 CANCEL|The call was cancelled by the application.|A callback of the application asked for it.|check the application
 HOST_MEMORY|This machine does not have enough memory for the call.|The machine, or the container's limit, is too small.|free memory, or raise the container's limit
 SLOT_ID_INVALID|There is no slot with this number.|A slot number was saved: it changes with the configuration and with every cluster added.|choose the token by label or serial: `token list`
-GENERAL_ERROR|The library failed and gives no reason.|The library could not read its configuration or reach an HSM when it was initialized.|read /opt/cloudhsm/run/cloudhsm-pkcs11.log; then `net probe`
+GENERAL_ERROR|The library failed and gives no reason.|The library could not read its configuration or reach an HSM when it was initialized.|read /opt/cloudhsm/run/cloudhsm-pkcs11.log*; then `net probe`
 FUNCTION_FAILED|The call failed.|The key is on fewer than two HSMs (key availability check), the HSM is busy (server code 187, 0xBB), the session is read-only, FIPS mode forbids the algorithm or key size, the data is larger than the HSM accepts (16 KB for GCM), or certificate storage is off or its quota is used up.|with one HSM, add a second or run configure-pkcs11 --disable-key-availability-check; otherwise try again after a second
 ARGUMENTS_BAD|An argument is invalid.|Probably the parameters of a mechanism: for OAEP, the hash and the mask must use the same algorithm; for GCM, the IV must be a buffer of 12 zero bytes.|compare the mechanism's parameters with the user guide, PKCS#11 mechanisms
 NO_EVENT|No slot event has happened.|CloudHSM has no slot events.|do not wait for slot events
@@ -212,5 +212,5 @@ def meaning(name: str) -> Meaning:
     known = CATALOGUE.get(name)
     if known is None:
         usual = f"PKCS#11 name: {name.removeprefix('CKR_').replace('_', ' ').lower()}"
-        return Meaning(usual, "see the SDK's log: /opt/cloudhsm/run/cloudhsm-pkcs11.log")
+        return Meaning(usual, "see the SDK's log: /opt/cloudhsm/run/cloudhsm-pkcs11.log*")
     return Meaning(f"{known.says} On CloudHSM: {known.cause}", known.next_step)
