@@ -16,6 +16,7 @@ from hsmctl.base.fanout import each, within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import counted, some
 from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
+from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.rules.client_addresses import refusal
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
@@ -95,6 +96,7 @@ class ClientChecks(Service):
             trusted=trusted,
             foreign=foreign,
             has_single_hsm=has_single_hsm(cluster),
+            is_parked=self.use(ParkedClusters).parking(cluster) is not None,
         )
         return check_client(state, expected, self.clock.now())
 

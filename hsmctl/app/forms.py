@@ -16,7 +16,7 @@ import click
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, words
 from hsmctl.app.form_labels import field_help, field_label, form_title
-from hsmctl.app.plans import blocked_zones, playbook_of, with_guards, with_warnings
+from hsmctl.app.plans import blocked_zones, end_if_parked, playbook_of, with_guards, with_warnings
 from hsmctl.app.root import MODULES, complaint
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.rules.plan import Plan
@@ -82,6 +82,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         playbook=playbook_of,
         with_warnings=with_warnings,
         with_guards=with_guards,
+        end_if_parked=end_if_parked,
         blocked_zones=blocked_zones,
         out=Output(stdout=out, stderr=out, environ={}),
         environ={},
@@ -93,6 +94,8 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     try:
         with command.make_context(" ".join(("hsmctl", *form.path)), arguments, obj=session) as context:
             code = int(command.invoke(context) or 0)
+    except click.exceptions.Exit as end:
+        code = end.exit_code
     except click.ClickException as error:
         raise complaint(error) from error
     finally:

@@ -140,6 +140,14 @@ def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
     return connection.use(RemovalCheck).add_last_copy_check(plan, waivers)
 
 
+def end_if_parked(session: Session, cluster: Cluster) -> None:
+    """Answer for a check of a parked cluster, also in the areas that cannot import `cluster`."""
+    if not cluster.active_hsms:
+        from hsmctl.cluster.commands import parked
+
+        parked.end_if_parked(session, cluster)
+
+
 def blocked_zones(connection: Connection, cluster: Cluster) -> Mapping[str, int]:
     """By zone, how many clients could not reach a new HSM there."""
     from hsmctl.access.reach_check import ReachCheck

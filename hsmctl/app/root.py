@@ -16,6 +16,7 @@ from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 from hsmctl import __version__
 from hsmctl.app.plans import (
     blocked_zones,
+    end_if_parked,
     next_command,
     playbook_of,
     read_ahead,
@@ -206,6 +207,7 @@ def run(
         playbook=playbook_of,
         with_warnings=with_warnings,
         with_guards=with_guards,
+        end_if_parked=end_if_parked,
         blocked_zones=blocked_zones,
         with_clients=with_clients,
         next_command=next_command,

@@ -142,10 +142,11 @@ class Account:
         )
 
     def only(self, cluster_id: str | None) -> Cluster:
-        """The cluster with this id, or the only cluster if no id is given."""
+        """The cluster with this id, or the only cluster if no id is given; that of a restore test does not count."""
         if cluster_id is not None:
             return self.cluster(cluster_id)
-        clusters = self.clusters()
+        all_clusters = self.clusters()
+        clusters = tuple(cluster for cluster in all_clusters if not cluster.is_temporary) or all_clusters
         if not clusters:
             raise Conflict(
                 f"no cluster in {self.location()}",

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from ipaddress import ip_address
 
+from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, ExitCode
 from hsmctl.base.marks import Mark
@@ -156,6 +157,11 @@ class Cluster:
     def name(self) -> str:
         """Its tag `Name`, or empty. Several clusters can have the same name."""
         return self.tags.get("Name", "")
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether a restore test has created it."""
+        return DRILL_TAG in self.tags and bool(self.source_backup_id)
 
     @property
     def active_hsms(self) -> tuple[Hsm, ...]:

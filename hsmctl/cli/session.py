@@ -57,6 +57,8 @@ class Session:
     """Counts by zone the clients that could not reach a new HSM there."""
     with_clients: Callable[[Connection, Plan, ClientOptions], Plan] = lambda _, plan, __: plan
     """Adds the client hosts to a plan that adds or deletes HSMs."""
+    end_if_parked: Callable[[Session, Cluster], None] = lambda _, __: None
+    """Answers for a check that needs HSMs if the cluster is parked, and then ends the command."""
     complete: Callable[[click.Context, str, str], list[CompletionItem]] = lambda *_: []
     """Finds the names of a kind that begin with a text, for the shell."""
     read_ahead: Callable[[Connection], None] = lambda _: None

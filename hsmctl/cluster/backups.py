@@ -14,6 +14,7 @@ from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.io.backups import AwsBackups
+from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.rules.backup import (
     CAN_BE_DELETED,
     BackupAction,
@@ -27,6 +28,7 @@ from hsmctl.cluster.rules.backup import (
     shared_with,
     sharing_policy,
     with_drills,
+    with_parking,
 )
 from hsmctl.cluster.rules.past_drills import PastDrill, failure_of, past_drills, without_failed
 from hsmctl.connection import Service
@@ -98,8 +100,12 @@ class Backups(Service):
         """Compare the age of each cluster's newest READY backup with `max_age`."""
         now = self.clock.now()
         drills = self.drills()
-        ages = (checked(cluster, self.plane.backups(cluster.cluster_id), now, max_age) for cluster in clusters)
-        return tuple(with_drills(age, drills) for age in ages)
+        ages = []
+        for cluster in clusters:
+            age = checked(cluster, self.plane.backups(cluster.cluster_id), now, max_age)
+            age = with_parking(age, self.use(ParkedClusters).parking(cluster))
+            ages.append(with_drills(age, drills))
+        return tuple(ages)
 
     def drills(self) -> tuple[PastDrill, ...]:
         """The drills of all clusters that passed or failed, newest first."""

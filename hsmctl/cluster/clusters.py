@@ -67,6 +67,7 @@ _CLIENT_SECONDS = 60.0
 
 
 # The state of a restored cluster before its first HSM is UNCONFIRMED, so all three are accepted.
+_ONE_SUBNET = "the cluster will have one subnet and none can be added later, so only a restore can reach a second AZ"
 _RESTORE_WAIT = wait_cluster_step("uninitialized", "initialized", "active", says="wait until the cluster is created")
 
 
@@ -123,6 +124,8 @@ class Clusters(Service):
         plan = self.plan_create_unchecked(wanted, preconditions)
         zone_warnings = (f"{unlisted_reason(zone)}, so that AZ can probably get no HSM" for zone in unlisted_zones)
         plan = replace(plan, warnings=(*zone_warnings, *plan.warnings))
+        if len(subnets) == 1:
+            plan = replace(plan, warnings=(*plan.warnings, _ONE_SUBNET))
         if backup is None:
             return plan
         password_warnings = self.use(ReplacedPasswords).of_backup(backup)

@@ -9,6 +9,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.findings import Finding, FindingLevel
+from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.integration.rules.finding import bad, ok, unread, warn
@@ -41,7 +42,8 @@ class IntegrationGuides(Service):
             if labels and user.level is not FindingLevel.BAD
             else ()
         )
-        return tuple(GUIDES[product](values)), (cluster_finding(cluster), user, *keys)
+        size = IntendedSize.of(self.connection.context_of(cluster))
+        return tuple(GUIDES[product](values)), (cluster_finding(cluster, size), user, *keys)
 
     def _user(self, cluster: Cluster, name: str) -> Finding:
         try:

@@ -12,6 +12,7 @@ from hsmctl.base.evidence import Outcome
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure, without_failed
 from hsmctl.connection import Service
 from hsmctl.recovery.io.account import AwsRecoveryAccount
@@ -19,7 +20,7 @@ from hsmctl.recovery.manifests import Manifests
 from hsmctl.recovery.rules import proof, standby
 from hsmctl.recovery.rules.client_loss import entries_for, knows
 from hsmctl.recovery.rules.drill import DrillResult, drill_results, ready_backups
-from hsmctl.recovery.rules.finding import RecoveryFinding, worst
+from hsmctl.recovery.rules.finding import BAD, RecoveryFinding, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
 from hsmctl.recovery.rules.standby import StandbyRegion
 from hsmctl.recovery.timed_reads import TimedReads
@@ -94,7 +95,11 @@ class RecoveryReports(Service):
         running = [each.operation_id for each in operations if self.connection.operations.holder(each)]
         yield from proof.of_leftovers(left, running)
         yield proof.of_customer_ca(reads.start("the customer CA", lambda: self.use(FileCustomerCa).located(cluster))())
-        yield proof.of_backup(cluster, without_failed(backups, past), now)
+        parking = self.use(ParkedClusters).parking(cluster)
+        if parking and parking.risk:
+            yield RecoveryFinding("backup", BAD, parking.risk, str(parking.fix))
+        else:
+            yield proof.of_backup(cluster, without_failed(backups, past), now)
         yield proof.of_manifest(name, max(self.use(Manifests).kept(name), default=None), now, most)
         yield from proof.of_bad_drills(drills, unresolved_failure(name, past), now)
         yield proof.of_proof(name, proof.newest_proof(drills), now, most)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
@@ -83,7 +82,7 @@ class AllClusterChecks(Service):
     def _why_skipped(self, cluster: Cluster) -> str:
         if cluster.region != self.account.region:
             return f"it is in {cluster.region}, which needs a check with --region"
-        if DRILL_TAG in cluster.tags and cluster.source_backup_id:
+        if cluster.is_temporary:
             return "it is the temporary cluster of a restore test"
         if not cluster.state.in_service:
             return f"it is {cluster.state.upper()}, so not in service"

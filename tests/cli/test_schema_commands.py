@@ -142,6 +142,8 @@ AFTER_A_RESTORE = {"backup.drill@1"}
 """tests/recovery/test_drill.py checks it against its schema."""
 FROM_NOTHING = {"cluster.up@1"}
 """tests/initialization/test_cluster_up.py checks it against its schema."""
+OF_A_PARKED_CLUSTER = {"cluster.parked@1"}
+"""tests/status/test_intended_size.py checks it against its schema."""
 
 
 def views() -> Iterator[View[Any]]:
@@ -155,6 +157,7 @@ def views() -> Iterator[View[Any]]:
 
 def test_every_answer_has_a_shipped_schema() -> None:
     pinned = {*COMMANDS, *ON_A_TOKEN, *AS_A_SERVER, *AFTER_A_RESTORE, *WITH_KMS, *IN_A_TEAM, *FROM_NOTHING}
+    pinned |= OF_A_PARKED_CLUSTER
     assert {view.schema for view in views()} == pinned
     assert {path.stem for path in FOLDER.iterdir()} == pinned
 

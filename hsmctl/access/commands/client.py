@@ -441,6 +441,10 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     )
     if not document.cluster_id:
         return
+    read_hosts = dict.fromkeys(row.host for row in document.findings if row.what != "reached")
+    if document.unreachable and read_hosts:
+        check_others = Command("client check", *read_hosts, cluster=document.cluster_id)
+        yield "to leave out hosts that are stopped on purpose: " + check_others
     tested_hosts = {row.host for row in document.findings if row.what in ("connection", "reached", OTHER_CLUSTER)}
     untested_hosts = dict.fromkeys(row.host for row in document.findings if row.host not in tested_hosts)
     if untested_hosts:

@@ -28,6 +28,7 @@ _MARK_AND_LEVEL: Mapping[str, tuple[Mark, Level]] = {
     Freshness.NOT_APPLICABLE: (Mark.UNPROVEN, Level.OK),
     Freshness.OLD: (Mark.BAD, Level.CRITICAL),
     Freshness.NONE: (Mark.BAD, Level.CRITICAL),
+    Freshness.AT_RISK: (Mark.BAD, Level.CRITICAL),
     Freshness.DRILL_FAILED: (Mark.BAD, Level.CRITICAL),
 }
 STALE = frozenset(freshness for freshness, (_, level) in _MARK_AND_LEVEL.items() if level is Level.CRITICAL)
@@ -301,6 +302,8 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
             code = ExitCode.NO
         if backup_age.freshness in (Freshness.OLD, Freshness.NONE):
             warnings.append(f"{backup_age.cluster_id}: " + str(new_backup_fix(backup_age.cluster_id)))
+        if backup_age.parking and backup_age.parking.risk:
+            warnings.append(backup_age.parking.warning)
         if drill := backup_age.failed_drill:
             warnings.append(f"{drill} (" + next_drill(drill, backup_age.newest) + ")")
     rows = tuple(map(freshness_row, backup_ages))

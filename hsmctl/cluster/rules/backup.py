@@ -16,6 +16,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.rules.parking import Parking
 from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure, without_failed
 from hsmctl.cluster.rules.safety_checks import existing_hsms, newest_ready
 
@@ -46,6 +47,8 @@ class Freshness(StrEnum):
     FRESH = "fresh"
     OLD = "old"
     NONE = "none"
+    AT_RISK = "at risk"
+    """The last backup of a parked cluster is missing, or about to expire."""
     DRILL_FAILED = "restore test failed"
     NOT_APPLICABLE = "n/a"
     """AWS takes no backups without HSMs; one before activation holds no keys; or the first is not due yet."""
@@ -67,6 +70,7 @@ class BackupAge:
     newest: Backup | None
     age: timedelta | None
     failed_drill: PastDrill | None = None
+    parking: Parking | None = None
 
 
 def can_be_deleted(
@@ -169,6 +173,14 @@ def awaits_first_backup(cluster: Cluster, backups: Sequence[Backup], now: dateti
 def was_restored_within(cluster: Cluster, now: datetime, period: timedelta) -> bool:
     """Whether the cluster was created from a backup at most this long ago."""
     return bool(cluster.source_backup_id and cluster.created and now - cluster.created <= period)
+
+
+def with_parking(backup_age: BackupAge, parking: Parking | None) -> BackupAge:
+    """The backup of a parked cluster may be old, but must last."""
+    if parking is None:
+        return backup_age
+    freshness = Freshness.AT_RISK if parking.risk else Freshness.NOT_APPLICABLE
+    return replace(backup_age, freshness=freshness, parking=parking)
 
 
 def with_drills(backup_age: BackupAge, drills: Sequence[PastDrill]) -> BackupAge:

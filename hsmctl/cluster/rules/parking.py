@@ -20,6 +20,7 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.client_check import ClientState
 
 _EXPIRY_NOTICE = timedelta(days=7)
+_RESTORABLE = (BackupState.READY, BackupState.PENDING_DELETION)
 _WITHOUT_KEYS = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS, HsmState.DELETED)
 
 
@@ -39,6 +40,11 @@ class Parking:
         if self.backup is None:
             return "parked without HSMs"
         return f"parked without HSMs; its keys are in {self.backup.backup_id}"
+
+    @property
+    def warning(self) -> str:
+        """The risk with what to do about it."""
+        return f"{self.risk}: " + str(self.fix)
 
 
 def find_parking(
@@ -67,7 +73,7 @@ def find_parking(
 
 def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Parking:
     """Only the newest backup has every key, so an older one does not make up for its deletion."""
-    restorable = [backup for backup in backups if backup.state in (BackupState.READY, BackupState.PENDING_DELETION)]
+    restorable = [backup for backup in backups if backup.state in _RESTORABLE]
     last = max(restorable, key=lambda backup: str(backup.created), default=None)
     if last is None:
         fix = Fix(says="look for a copy in another region, or ask AWS Support; see hsmctl help recovery")
@@ -86,7 +92,7 @@ def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetim
 
 
 def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], backups: Sequence[Backup]) -> bool:
-    """Whether the journal has the deletion of the last HSM, and the backup of that HSM is READY.
+    """Whether the journal has the deletion of the last HSM, and the backup of that HSM still exists.
 
     A later backup means that the cluster has had HSMs again, and that something else removed them.
     """
@@ -94,7 +100,7 @@ def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], back
     if parking is None or existing_hsms(cluster) or _creations(later_operations):
         return False
     backup = next((candidate for candidate in backups if candidate.backup_id == parking.found.get("backup_id")), None)
-    if backup is None or backup.state is not BackupState.READY:
+    if backup is None or backup.state not in _RESTORABLE:
         return False
     known_until = max(filter(None, (backup.created, parking.updated_at)), default=None)
     has_later_backup = any(known_until and other.created and other.created > known_until for other in backups)

@@ -173,6 +173,7 @@ class ExpectedClient:
     foreign: Mapping[str, str] = field(default_factory=dict)
     """The ids of other clusters, by the addresses of their HSMs."""
     has_single_hsm: bool = False
+    is_parked: bool = False
 
 
 def library_beside(cli: str) -> str:
@@ -223,12 +224,11 @@ def _check_component(
         yield "cluster", FindingLevel.BAD, f"{expected.cluster_id} is not configured", configure
         return
     retry = component.configuration.retry_mode or "standard"
-    addresses = expected_addresses(expected.hsms, entry.addresses)
     if entry.tunnel:
         says = f"{entry.tunnel} is the host itself, as with a tunnel, so hsmctl cannot tell which cluster answers"
         yield TUNNEL, FindingLevel.WARN, says, "only to connect without the tunnel: " + configure
     else:
-        yield "addresses", *_check_addresses(entry, addresses, expected.foreign), configure
+        yield "addresses", *_check_addresses(entry, expected), configure
         yield from _check_ports(entry, configure)
     yield "CA", *_check_ca(entry, now, expected.trusted), Command("client install-ca", state.host, cluster=SAME_CLUSTER)
     yield _availability_check(component, entry, expected)
@@ -282,6 +282,8 @@ def _check_clock(skew: timedelta) -> _Check:
 
 
 def _availability_check(component: Component, entry: ConfiguredCluster, expected: ExpectedClient) -> _Check:
+    if expected.is_parked:
+        return AVAILABILITY, FindingLevel.OK, "not judged, because the cluster is parked", ""
     if expected.has_single_hsm and not entry.availability_check:
         return AVAILABILITY, FindingLevel.OK, "disabled, as one HSM requires", ""
     if expected.has_single_hsm:
@@ -300,17 +302,17 @@ def _check_file_mode(component: Component) -> _Check:
     return "mode", level, f"{component.mode:04o}", f"writable by other users: chmod go-w {shell_word(component.path)}"
 
 
-def _check_addresses(
-    entry: ConfiguredCluster, addresses: Sequence[str], foreign: Mapping[str, str]
-) -> tuple[FindingLevel, str]:
+def _check_addresses(entry: ConfiguredCluster, client: ExpectedClient) -> tuple[FindingLevel, str]:
     """Compare the configured addresses with those of the cluster's HSMs."""
     configured = set(entry.addresses)
-    expected = set(addresses)
+    expected = set(expected_addresses(client.hsms, entry.addresses))
     if UNCONFIGURED in configured or not configured:
         return FindingLevel.BAD, "never configured"
-    other_clusters = sorted({foreign[address] for address in configured if address in foreign})
+    other_clusters = sorted({client.foreign[address] for address in configured if address in client.foreign})
     if other_clusters:
         return FindingLevel.BAD, f"has addresses of {', '.join(other_clusters)}"
+    if client.is_parked:
+        return FindingLevel.OK, "not compared, because the cluster is parked"
     outdated = ", ".join(sorted(configured - expected))
     if configured.isdisjoint(expected):
         return FindingLevel.BAD, f"none of the configured addresses is an HSM of the cluster: {outdated}"

@@ -11,6 +11,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import counted
+from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn
 from hsmctl.integration.rules.integration import Integration, ServiceKey
@@ -34,13 +35,13 @@ class ServiceCertificate:
     not_after: datetime
 
 
-def cluster_finding(cluster: Cluster) -> Finding:
+def cluster_finding(cluster: Cluster, size: IntendedSize) -> Finding:
     """Whether services can rely on the cluster."""
     if cluster.state is not ClusterState.ACTIVE:
         return warn("cluster", f"{cluster.cluster_id} is {cluster.state}", Command("status", cluster=SAME_CLUSTER))
     zones = len({hsm.zone for hsm in cluster.active_hsms})
     says = f"{counted(len(cluster.active_hsms), 'ACTIVE HSM')} in {counted(zones, 'Availability Zone')}"
-    if zones < 2:
+    if not zones or (zones == 1 and not size.is_met_by(cluster)):
         return warn("cluster", f"{says}: one failure stops the service", Command("hsm add", cluster=SAME_CLUSTER))
     return ok("cluster", says)
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 import click
 
 from hsmctl.base.command import Advice, change_commands, parts_of
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import brief, counted, counted_of, user_names
@@ -425,8 +426,12 @@ def lint_keys(
     wanted = LintOptions(
         rules=rules or tuple(RULES), allow=allow, few=share_limit, guarded=guarded, periods=parse_periods(ages)
     )
-    replicas = choice.replicas()
-    listing = session.connection.use(AllKeyListings).list(replicas, seconds=choice.seconds, may_prompt=True)
+    try:
+        replicas = choice.replicas()
+        listing = session.connection.use(AllKeyListings).list(replicas, seconds=choice.seconds, may_prompt=True)
+    except (Conflict, Unreachable):
+        _end_if_parked(session, choice)
+        raise
     choice.note_answer(listing.replica)
     with ended_after(choice.seconds):
         verdict = session.connection.use(KeyLinter).judge(listing, replicas, wanted)
@@ -440,6 +445,14 @@ def lint_keys(
     return session.show(
         LINT, lint_document(listing, verdict, on), code=_exit_code(verdict), warnings=verdict.waiver_warnings
     )
+
+
+def _end_if_parked(session: Session, choice: TokenChoice) -> None:
+    """Say so if the keys could not be listed because their cluster is parked."""
+    if choice.name or (session.connection.context.tokens and not choice.cluster):
+        return
+    with suppress(HsmctlError):  # the error of the listing says more
+        session.end_if_parked(session, session.connection.account.only(choice.cluster))
 
 
 def _exit_code(verdict: LintResult) -> ExitCode:

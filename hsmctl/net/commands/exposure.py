@@ -113,6 +113,7 @@ def exposure(
     if from_snapshot:
         loaded, members_known = _from_file(question)
     else:
+        session.end_if_parked(session, options.cluster_of(session, question))
         loaded, members_known = _from_aws(session, question)
     inquiry = loaded.inquiry
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)

@@ -207,6 +207,7 @@ def cluster_of(session: Session, question: NetOptions) -> Cluster:
 
 def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:
     cluster = cluster_of(session, question)
+    session.end_if_parked(session, cluster)
     ends, names = endpoints_of(session, cluster, question)
     collection = collect_snapshot(session, ends, question)
     inquiry = load(collection.document)

@@ -368,6 +368,7 @@ def _from_aws(
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
     """The cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
     cluster = options.cluster_of(session, question)
+    session.end_if_parked(session, cluster)
     if question.typed_clients:  # a client that was named need not be one of this cluster
         entries = session.connection.context_of(None).clients
     else:

@@ -15,7 +15,6 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.capacity import Capacities
-from hsmctl.recovery.commands.cluster_choice import lasting_cluster
 from hsmctl.recovery.commands.finding_output import check_of
 from hsmctl.recovery.rules.capacity import LimitUse
 from hsmctl.recovery.rules.finding import OK, worst
@@ -49,7 +48,8 @@ def capacity(session: Session, cluster: str | None, deadline: float) -> int:
     Exit code 1: 95 % of a limit are used, or it is reached within 30 days. 6: something is unknown.
     """
     session.check_account()
-    chosen = lasting_cluster(session.connection, cluster)
+    chosen = session.connection.account.only(cluster)
+    session.end_if_parked(session, chosen)
     found = session.connection.use(Capacities).read(chosen, deadline - session.age())
     code = worst(each.finding for each in found).exit_code
     return session.show(CAPACITY, ClusterCapacity(chosen.cluster_id, found), region=chosen.region, code=code)

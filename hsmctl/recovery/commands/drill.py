@@ -22,7 +22,6 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.backups import Backups
-from hsmctl.recovery.commands.cluster_choice import lasting_cluster
 from hsmctl.recovery.rules.drill import DrillNotPassed, DrillResult, origin
 
 _SHOWN = 20
@@ -91,7 +90,7 @@ def _backup(session: Session, cluster: str | None, name: str | None) -> Backup:
 
     connection = session.connection
     if name is None:
-        return connection.use(Drills).newest(cluster or lasting_cluster(connection, None).cluster_id)
+        return connection.use(Drills).newest(cluster or connection.account.only(None).cluster_id)
     found = connection.use(Backups).show(name)
     if cluster not in (None, origin(found)):
         raise Conflict(name, f"it is a backup of {origin(found)}", Command("backup list", cluster=cluster))

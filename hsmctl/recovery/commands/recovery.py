@@ -19,7 +19,6 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, passphrase_file_option, verb
 from hsmctl.cli.view import Check, Page, View
-from hsmctl.recovery.commands.cluster_choice import lasting_cluster
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
@@ -74,7 +73,7 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
     session.check_account()
     connection = session.connection
     most = timedelta(seconds=max_age)
-    chosen = lasting_cluster(connection, cluster)
+    chosen = connection.account.only(cluster)
     found = connection.use(RecoveryReports).report(chosen, seconds=deadline - session.age(), region=target, most=most)
     return session.show(REPORT, found, region=chosen.region, code=found.level.exit_code)
 
@@ -114,7 +113,7 @@ def manifest(
 
     session.check_account()
     connection = session.connection
-    chosen = lasting_cluster(connection, cluster)
+    chosen = connection.account.only(cluster)
     prompt = Prompt(PromptKind.PASSPHRASE, key)
     opened = connection.use(SigningKeyOpener).open(key, lambda: connection.asked(prompt, None))
     signed, scope = connection.use(Manifests).sign(chosen, opened, host=client, copy=copy, seconds=deadline)

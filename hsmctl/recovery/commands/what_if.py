@@ -13,7 +13,6 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
-from hsmctl.recovery.commands.cluster_choice import lasting_cluster
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines
 from hsmctl.recovery.rules.finding import BAD, RecoveryFinding, worst
 from hsmctl.recovery.rules.what_if import Loss, LossOutcome, after, losses
@@ -71,12 +70,13 @@ def what_if(
     session.check_account()
     if hsm is not None:
         cluster = session.connection.account.with_hsm(hsm, cluster).cluster_id
-    chosen = lasting_cluster(session.connection, cluster)
+    chosen = session.connection.account.only(cluster)
     if lost_region and lost_region != chosen.region:
         raise UsageError(f"--region {lost_region}", f"{chosen.cluster_id} is in {chosen.region}", "give that region")
     if lost_region and zone is None and hsm is None:
         found = _without_region(session, chosen, deadline - session.age())
     else:
+        session.end_if_parked(session, chosen)
         found = _without(session, chosen, losses(chosen, zone, hsm), via, deadline - session.age())
     return session.show(WHAT_IF, found, region=chosen.region, code=worst(_findings(found)).exit_code)
 

@@ -16,6 +16,8 @@ _LATER = re.compile(r"(?i)\bwait\b|again at |\bin \d+ min")
 _UNFINISHED = re.compile(r"not finished; to continue: .*")
 _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
 _READS = re.compile(r"hsmctl (status|doctor|timeline|iam policy|net \w+|\w+ (check|list|show|status|evidence))\b")
+_SMALLER_SIZE = re.compile(r"config set \S+\.min_(hsms|azs) ")
+"""This operator wants the cluster repaired, and does not settle for less."""
 _BLANK = re.compile(r" --[a-z-]+ [A-Z]+\b")
 _OWN_KNOWLEDGE = {"FILE": "own.pem", "WHEN": "never"}
 """The operator knows where the certificate is kept, and how long KMS may keep an imported key."""
@@ -78,7 +80,7 @@ class Follower:
         while alarm:
             steps = printed_steps(alarm)
             assert steps, f"a problem has no next step\n{self.transcript}"
-            sides = min(steps, key=_reluctance)
+            sides = [side for side in min(steps, key=_reluctance) if not _SMALLER_SIZE.search(side)]
             if "try again" in sides[0] and (unfinished := _UNFINISHED.search(alarm)):
                 sides = [unfinished[0]]
             self.saw_a_choice |= len(sides) > 1

@@ -1,0 +1,41 @@
+"""The answer of a check that needs HSMs, for a cluster that is parked."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import click
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.marks import Mark
+from hsmctl.cli.session import Session
+from hsmctl.cli.view import Check, Level, View
+from hsmctl.cluster.parked import ParkedClusters
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ParkedCluster:
+    """A cluster that has no HSM on purpose, so that there was nothing to check."""
+
+    cluster_id: str
+    says: str
+
+
+def end_if_parked(session: Session, cluster: Cluster) -> None:
+    """Say that a parked cluster was not checked, and end the command with exit code 0."""
+    parking = session.connection.use(ParkedClusters).parking(cluster)
+    if parking is None:
+        return
+    says = f"Nothing to check: {cluster.cluster_id} is {parking.says}"
+    warnings = (parking.warning,) if parking.risk else ()
+    answer = ParkedCluster(cluster_id=cluster.cluster_id, says=says)
+    raise click.exceptions.Exit(session.show(PARKED, answer, region=cluster.region, warnings=warnings))
+
+
+PARKED: View[ParkedCluster] = View(
+    schema="cluster.parked@1",
+    document=ParkedCluster,
+    lines=lambda parked, _: [f"{Mark.UNPROVEN.glyph} {parked.says}"],
+    names=lambda _: (),
+    check=lambda parked: Check(level=Level.OK, says=parked.says, figures={}, cases=[]),
+)
