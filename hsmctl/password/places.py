@@ -5,7 +5,7 @@ Every step that replaces a password, and every hint that names a place for one, 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import combinations
@@ -36,6 +36,7 @@ _WITHOUT_USERS = (
     ClusterState.INITIALIZE_IN_PROGRESS,
     ClusterState.INITIALIZED,
 )
+_ANY_LOGIN = {"user": USER, "password": PASSWORD_SOURCE}
 _DELETED = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
 
@@ -121,27 +122,57 @@ class PasswordPlaces(Service):
 
         A cluster that has yet to be created is given by its name.
         """
-        section = self._section(cluster_id)
+        section = self.section(cluster_id)
         values: dict[str, str] = {}
         for user in users:
             values |= self.settings(cluster_id, section, user, PASSWORD_SOURCE)
-        return section.command(values) if section else config_set(values)
+        return _command(section, values)
 
     def missing_login_hint(self, cluster_id: str) -> str:
         """What to do if a cluster has no crypto user whose password can be read without a prompt."""
         if user := self.connection.context_of(cluster_id).user:
             return "say where the crypto user's password is stored: " + self.missing_place_command(cluster_id, user)
-        values = {"user": USER, "password": PASSWORD_SOURCE}
-        section = self._section(cluster_id)
-        return "add a crypto user to the context: " + (section.command(values) if section else config_set(values))
+        return "add a crypto user to the context: " + _command(self.section(cluster_id), _ANY_LOGIN)
+
+    def mfa_hint(self, cluster_id: str, user: str) -> str:
+        """What lets the checks of a cluster pass beside a crypto user with MFA, whose keys they cannot list."""
+        section = self.section(cluster_id)
+        if user == self.connection.context_of(cluster_id).user.lower():
+            return "name a crypto user without MFA: " + _command(section, _ANY_LOGIN)
+        return "compare its keys by count: " + _command(section, self.count_only_settings(cluster_id, section, user))
+
+    def count_only_settings(self, cluster_id: str, section: ClusterSection | None, user: str) -> dict[str, str]:
+        """The values for a section, or for the context, after which no check needs the keys of a further user."""
+        counted = dict.fromkeys((*self.table(section).count_only_users, user))
+        values = {"count_only_users": ",".join(counted)}
+        named = self.connection.context_of(cluster_id).crypto_users
+        if user in map(str.lower, named):
+            values["crypto_users"] = ",".join(other for other in named if other.lower() != user)
+        return values
+
+    def table(self, section: ClusterSection | None) -> Context | ClusterEntry:
+        """What is written in a section, or in the context itself."""
+        if section:
+            return self.context.cluster.get(section.like or section.name, ClusterEntry())
+        return self.context
+
+    def section(self, cluster_id: str) -> ClusterSection | None:
+        """Where a hint puts a cluster's setting; None for the only cluster. Only a section by name costs a request."""
+        if not cluster_id:
+            return None
+        if not self.context.cluster:
+            names = self.account.names
+            other_ids = set(self.context.clusters or names.by_id) - {cluster_id}
+            is_only = not other_ids and (self.context.clusters or names.is_complete)
+            return None if is_only else ClusterSection(cluster_id)
+        if cluster_id in self.context.cluster or not cluster_id.startswith(ID_PREFIX):
+            return ClusterSection(cluster_id)
+        return own_section(self.context, self.account.anywhere(cluster_id), self.account.described)
 
     def settings(self, cluster: Cluster | str, section: ClusterSection | None, user: str, place: str) -> dict[str, str]:
         """The values for a section, or for the context, after which both checks and changes read this place."""
-        table: Context | ClusterEntry = self.context
-        if section:
-            table = self.context.cluster.get(section.like or section.name, ClusterEntry())
         values = {password_key(self.connection.context_of(cluster).user, user): place}
-        if user.lower() in table.passwords:
+        if user.lower() in self.table(section).passwords:
             values[f"passwords.{user}"] = place
         return values
 
@@ -206,19 +237,6 @@ class PasswordPlaces(Service):
                 f"{self.use(Passwords).says(place, user)}; to give each cluster its own, put {{cluster}} in that name"
             )
 
-    def _section(self, cluster_id: str) -> ClusterSection | None:
-        """Where a hint puts a cluster's setting; None for the only cluster. Only a section by name costs a request."""
-        if not cluster_id:
-            return None
-        if not self.context.cluster:
-            names = self.account.names
-            other_ids = set(self.context.clusters or names.by_id) - {cluster_id}
-            is_only = not other_ids and (self.context.clusters or names.is_complete)
-            return None if is_only else ClusterSection(cluster_id)
-        if cluster_id in self.context.cluster or not cluster_id.startswith(ID_PREFIX):
-            return ClusterSection(cluster_id)
-        return own_section(self.context, self.account.anywhere(cluster_id), self.account.described)
-
     def _clusters_set_from(self, place: str) -> set[str]:
         """The ids of the clusters that got the password in a store, according to the journal."""
         if place in ("", FROM_CONTEXT):
@@ -272,6 +290,10 @@ def sources_by_user(user: str, table: Context | ClusterEntry) -> dict[str, Sourc
     if user and table.password:
         return {**table.passwords, user.lower(): table.password}
     return dict(table.passwords)
+
+
+def _command(section: ClusterSection | None, values: Mapping[str, str]) -> Command:
+    return section.command(values) if section else config_set(values)
 
 
 def _users(context: Context) -> set[str]:

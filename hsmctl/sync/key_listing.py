@@ -106,11 +106,16 @@ class KeyListings(Service):
         """
         named = self.connection.named_crypto_users(cluster_id)
         owners = [user.name for user in users if user.may_own_keys]
+        mfa_users = [user.name for user in users if user.may_own_keys and user.mfa and user.healthy]
         given = {first.user.lower(): first} if first else {}
         logins = []
         left_out = self.empty_listing(cluster_id)
         for name in dict.fromkeys((*given, *named, *owners)):
             skipped = self._skipped(cluster_id, name, is_named=name in named, may_prompt=may_prompt, only=only)
+            if name in mfa_users and (skipped is None or skipped.reason is UnlistedReason.NO_PASSWORD):
+                is_wanted = name in given or (skipped is None and name not in left_out.accepted_users)
+                left_out = self._with_mfa_user(left_out, cluster_id, name, is_wanted=is_wanted)
+                continue
             if skipped and name not in given:
                 if name in owners:
                     left_out = left_out.with_unlisted(skipped)
@@ -228,6 +233,16 @@ class KeyListings(Service):
     def _count_deadline(self, deadline: float | None) -> float:
         until = self.clock.monotonic() + _COUNT_SECONDS
         return min(until, deadline or until)
+
+    def _with_mfa_user(
+        self, listing: ClusterKeyListing, cluster_id: str, name: str, *, is_wanted: bool
+    ) -> ClusterKeyListing:
+        """Leave out a user who cannot log in with a password alone; that is a failure only if it was to log in."""
+        why = "it uses MFA"
+        fix = self.use(PasswordPlaces).mfa_hint(cluster_id, name)
+        if is_wanted:
+            return listing.with_error(name, Denied(f"user {name}", why, fix))
+        return listing.with_unlisted(UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why=why, fix=fix))
 
     def _skipped(
         self, cluster_id: str, name: str, *, is_named: bool, may_prompt: bool, only: Collection[str] | None

@@ -35,6 +35,7 @@ class UserSetup:
         self._conversation = conversation
         self._draft = draft
         self._connection = draft.connection
+        self._places = draft.connection.use(PasswordPlaces)
         self._cluster = cluster
         self._is_new = is_new
         self._users: Sequence[HsmUser] = ()
@@ -129,20 +130,16 @@ class UserSetup:
         """Whether counting a user would overwrite the only setting that says where its password is."""
         key_user = self._connection.context_of(self._cluster).user
         source = sources_by_user(key_user, self._own_settings()).get(name)
-        return is_stored(source) and not self._connection.use(PasswordPlaces).readers(self._cluster, name, source)
+        return is_stored(source) and not self._places.readers(self._cluster, name, source)
 
     def _count_only(self, name: str) -> None:
         """Save that no check of this cluster asks for a user's password, or logs in with an inherited one."""
         section = self._draft.section(self._cluster)
         if name == self._connection.context_of(self._cluster).user.lower():
             self._choose_other_user()
-        context = self._connection.context_of(self._cluster)
-        settings = {"count_only_users": json.dumps(sorted({*self._counted_users(), name}))}
+        settings = self._places.count_only_settings(self._cluster.cluster_id, section, name)
         if is_stored(self._connection.checking_source(self._cluster.cluster_id, name)):
-            settings |= self._connection.use(PasswordPlaces).settings(self._cluster, section, name, SourceKind.PROMPT)
-        others = [user for user in context.crypto_users if user.lower() != name]
-        if len(others) < len(context.crypto_users):
-            settings["crypto_users"] = json.dumps(others)
+            settings |= self._places.settings(self._cluster, section, name, SourceKind.PROMPT)
         self._draft.save(settings, section)
 
     def _choose_other_user(self) -> None:
@@ -159,10 +156,7 @@ class UserSetup:
 
     def _own_settings(self) -> Context | ClusterEntry:
         """What is saved where this cluster's answers go: in its section, or in the context."""
-        context = self._draft.context
-        if section := self._draft.section(self._cluster):
-            return context.cluster.get(section.like or section.name, ClusterEntry())
-        return context
+        return self._places.table(self._draft.section(self._cluster))
 
     def _test_and_save(self, console: CliConsole, name: str, source: str) -> None:
         section = self._draft.section(self._cluster)
@@ -203,7 +197,7 @@ class UserSetup:
         if not context.user or (self._is_new and not has_user):
             return {"user": name, "password": source}
         section = self._draft.section(self._cluster)
-        settings = self._connection.use(PasswordPlaces).settings(self._cluster, section, name, source)
+        settings = self._places.settings(self._cluster, section, name, source)
         if source == SourceKind.PROMPT and "password" not in settings and name not in context.crypto_users:
             settings["crypto_users"] = json.dumps([*context.crypto_users, name])
         return settings
