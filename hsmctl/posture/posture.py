@@ -21,6 +21,7 @@ from hsmctl.base.settings.hints import set_token_cluster
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
+from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.audit_log import AuditEntry
@@ -237,6 +238,7 @@ class PostureChecks(Service):
             "network": lambda: self._network_access(cluster),
             "sharing": lambda: self._sharing(cluster),
             "customer_ca": lambda: self.use(FileCustomerCa).located(cluster),
+            "weak_hash": lambda: CertificateChecker().weak_hash(cluster.certificates.cluster or ""),
             "audit_log": lambda: self.use(AwsAccountRecords).audit_log(cluster.cluster_id),
             "keys": lambda: self._check_keys(cluster, until),
             "clients": lambda: dict(self.use(ClientChecks).check(cluster, (), seconds=_CLIENT_SECONDS)),

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from hsmctl.base.command import Command
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
-from hsmctl.sync.rules.replicas.compared_key import PROVENANCE, ComparedKey
+from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.pkcs11_uri import uri_to_type
 
@@ -25,6 +25,4 @@ def token_steps(row: ComparedKey, names: Sequence[str]) -> tuple[NextStep, ...]:
         return (NextStep(StepAction.REPAIR, f"Restore it on {lacking[0]} from a backup", says, due=True),)
     copy = Command("key copy", uri_to_type(key.identity), cluster=None, options={"--from": source, "--to": lacking[0]})
     says = f"From {source}; the plan comes first."
-    if provenance := sorted(PROVENANCE & key.attributes):
-        says += f" The copy counts as imported: on tokens of one vendor it still differs in {', '.join(provenance)}."
     return (NextStep(StepAction.REPAIR, f"Copy it to {lacking[0]}", says, copy, due=True),)

@@ -137,6 +137,7 @@ CLUSTER_WELL = ClusterFacts(
     copies=Ok(BackupCopies(copies=(copied(3),), unread={})),
     sharing=Ok(BackupSharing(accounts={"backup-q2w3e4r5t6y": ()})),
     customer_ca=Ok("/ca.pem"),
+    weak_hash=Ok(""),
     audit_log=Ok(AuditLogGroup(hsm_ids=frozenset(HSMS), kept_days=None)),
     alarms=Ok((ALARM, *CAPACITY)),
     backups=Ok((RETAINED,)),

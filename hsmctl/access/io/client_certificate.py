@@ -7,9 +7,9 @@ from datetime import datetime
 from pathlib import Path
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from hsmctl.base.certificate_signatures import is_issued_by, weak_hash
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError, reason
 from hsmctl.base.pem import read_certificates
@@ -59,7 +59,11 @@ class ClientCertificates:
             UsageError: it is not a certificate.
         """
         parsed_certificate = _parse(certificate, "client certificate")
-        if not any(_is_issued_by(parsed_certificate, anchor) for anchor in anchors):
+        if hash_name := weak_hash(parsed_certificate):
+            raise Conflict(
+                "client certificate", f"it has a weak signature ({hash_name})", "have it signed with SHA-256"
+            )
+        if not any(_is_issued_by_anchor(parsed_certificate, anchor) for anchor in anchors):
             raise Conflict(
                 "client certificate",
                 "it was not issued by a registered trust anchor",
@@ -80,12 +84,11 @@ def _parse(text: str, what: str) -> x509.Certificate:
         raise UsageError(what, "not a certificate in PEM", "openssl x509 -noout -in FILE") from error
 
 
-def _is_issued_by(certificate: x509.Certificate, anchor: str) -> bool:
+def _is_issued_by_anchor(certificate: x509.Certificate, anchor: str) -> bool:
     try:
-        certificate.verify_directly_issued_by(_parse(anchor, "trust anchor"))
-    except (ValueError, TypeError, InvalidSignature, UsageError):
+        return is_issued_by(certificate, _parse(anchor, "trust anchor"))
+    except UsageError:
         return False
-    return True
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:

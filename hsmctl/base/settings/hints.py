@@ -67,6 +67,13 @@ def set_client(name: str, /, **values: str) -> Command:
     return config_set(settings_of(f"clients.{name}", **values))
 
 
+def add_waiver(rule_id: str, about: str) -> Command:
+    """The command that accepts a finding of an audit."""
+    return config_set(
+        settings_of(f"waivers.{rule_id}", about=about, reason=_EXAMPLES[Kind.TEXT], until=_EXAMPLES[Kind.DATE])
+    )
+
+
 def set_token(name: str, /, **values: str) -> Command:
     """The command that adds or changes a token."""
     return config_set(settings_of(f"tokens.{name}", **values))

@@ -9,12 +9,12 @@ from datetime import datetime, timedelta
 from itertools import pairwise
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import NameOID
 
+from hsmctl.base.certificate_signatures import is_issued_by, weak_hash
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.state.rules.initialization import Statement
 
@@ -155,15 +155,13 @@ def _issuer_warnings(issuer: NamedCertificate, moment: datetime) -> list[Stateme
 
 
 def _is_issued(issued: NamedCertificate, issuer: NamedCertificate) -> bool:
-    try:
-        issued.certificate.verify_directly_issued_by(issuer.certificate)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-        return False
-    return True
+    return is_issued_by(issued.certificate, issuer.certificate) and not weak_hash(issued.certificate)
 
 
 def _check_issued(issued: NamedCertificate, issuer: NamedCertificate) -> None:
-    """Refuse a certificate that names another issuer or was signed by another key."""
+    """Refuse a certificate that names another issuer or was signed by another key, and a weak signature."""
+    if hash_name := weak_hash(issued.certificate):
+        raise _unverified(f"the {issued.name} has a weak signature ({hash_name})")
     if not _is_issued(issued, issuer):
         issuer_name = "itself" if issued is issuer else f"the {issuer.name}"
         raise _unverified(f"the {issued.name} is not issued by {issuer_name}")

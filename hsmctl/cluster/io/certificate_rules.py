@@ -14,6 +14,7 @@ from hashlib import sha256
 from itertools import pairwise
 from typing import TYPE_CHECKING, Self
 
+from hsmctl.base.certificate_signatures import is_issued_by, weak_hash
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Connection
@@ -77,6 +78,10 @@ class CertificateChecker:
             expires=min(_expiry_dates(x509.load_pem_x509_certificates(certificate.encode()))),
         )
 
+    def weak_hash(self, certificate: str) -> str:
+        """The weak hash with which a certificate is signed; empty if it is not weak, or the text is empty."""
+        return weak_hash(_chain(certificate)[0]) if certificate else ""
+
     def check_anchor(self, anchor: str, moment: datetime) -> None:
         """Raise Conflict if CloudHSM would refuse this CA as trust anchor."""
         check_anchor(anchor, moment)
@@ -139,17 +144,7 @@ def in_issuing_order(certificates: str) -> str:
 
 
 def _issued_another(issuer: x509.Certificate, certificates: Sequence[x509.Certificate]) -> bool:
-    return any(other != issuer and _is_issued_by(other, issuer) for other in certificates)
-
-
-def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    from cryptography.exceptions import InvalidSignature
-
-    try:
-        certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature):
-        return False
-    return True
+    return any(other != issuer and is_issued_by(other, issuer) for other in certificates)
 
 
 def check_anchor(anchor: str, moment: datetime) -> x509.Certificate:
@@ -196,7 +191,7 @@ def _chain(anchor: str) -> list[x509.Certificate]:
 def _check_chain(chain: Sequence[x509.Certificate], moment: datetime) -> None:
     """Refuse a chain with a wrong issuer, an expired certificate or a signature that is not SHA-2."""
     for issued, issuer in (*pairwise(chain), (chain[-1], chain[-1])):
-        if not _is_issued_by(issued, issuer):
+        if not is_issued_by(issued, issuer):
             raise _wrong_issuer(issued, issuer, chain)
     for certificate in chain:
         if not certificate.not_valid_before_utc <= moment <= certificate.not_valid_after_utc:

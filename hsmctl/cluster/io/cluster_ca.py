@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Self
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.certificate_signatures import is_issued_by
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa, reason
 from hsmctl.base.pem import read_certificates
@@ -75,15 +76,12 @@ def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificat
     Raises:
         Conflict: the text is not a certificate, or did not issue the cluster's; the error gives the hint.
     """
-    try:
+    issued = cluster.certificates.cluster
+    with suppress(ValueError, IndexError):
         issuer = x509.load_pem_x509_certificates(in_issuing_order(certificate).encode())[0]
-        if cluster_certificate := cluster.certificates.cluster:
-            x509.load_pem_x509_certificate(cluster_certificate.encode()).verify_directly_issued_by(issuer)
-    except (ValueError, IndexError, TypeError, InvalidSignature) as error:
-        raise OtherCa(
-            "not the cluster's CA", f"it did not issue the certificate of {cluster.cluster_id}", hint
-        ) from error
-    return issuer
+        if not issued or is_issued_by(x509.load_pem_x509_certificate(issued.encode()), issuer):
+            return issuer
+    raise OtherCa("not the cluster's CA", f"it did not issue the certificate of {cluster.cluster_id}", hint)
 
 
 def certificates_only(pem: str) -> str:

@@ -6,16 +6,13 @@ Private addresses repeat between VPCs, so an HSM of a cluster in another account
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.certificate_signatures import is_issued_by
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.rules.client_check import ClientConfiguration
-
-if TYPE_CHECKING:
-    from cryptography import x509
 
 
 def read_trusted_ca(files: HostFiles, configuration: ClientConfiguration, cluster_id: str) -> str:
@@ -42,21 +39,9 @@ def check_trusted_ca(host: str, pem: str, cluster: Cluster) -> None:
         issued = x509.load_pem_x509_certificate(cluster.certificates.cluster.encode())
     except ValueError:  # the client reports a damaged file itself
         return
-    if not any(_may_have_issued(authority, issued) for authority in authorities):
+    if not any(is_issued_by(issued, authority) for authority in authorities):
         raise Unreachable(
             f"cannot read {cluster.cluster_id} through {host}",
             "its CA certificate is not the cluster's, so the file is wrong or the host serves another cluster",
             Command("client check", host, cluster=cluster.cluster_id),
         )
-
-
-def _may_have_issued(authority: x509.Certificate, issued: x509.Certificate) -> bool:
-    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-
-    try:
-        issued.verify_directly_issued_by(authority)
-    except InvalidSignature:
-        return False
-    except (ValueError, TypeError, UnsupportedAlgorithm):  # another name, or a signature that cannot be verified here
-        return authority.subject == issued.issuer
-    return True

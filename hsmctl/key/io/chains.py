@@ -7,9 +7,8 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 
+from hsmctl.base.certificate_signatures import is_issued_by
 from hsmctl.base.text_format import printable
 from hsmctl.key.io.certificates import extension, is_authority
 
@@ -27,7 +26,7 @@ class CertificateChain:
         path = [first]
         unused = [certificate for certificate in dict.fromkeys(others) if certificate != first]
         while not is_root(path[-1]):
-            issuers = [candidate for candidate in unused if _signed_by(path[-1], candidate)]
+            issuers = [candidate for candidate in unused if is_issued_by(path[-1], candidate)]
             if not issuers:
                 break
             best_issuer = max(issuers, key=lambda issuer: _preference(issuer, now))
@@ -76,27 +75,7 @@ class CertificateChain:
 
 def is_root(certificate: x509.Certificate) -> bool:
     """Whether it is self-signed."""
-    return _signed_by(certificate, certificate)
-
-
-def _signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    """The library's own test refuses what OpenSSL takes: SHA-1 in old roots, and a name in another string type."""
-    if certificate.issuer != issuer.subject:
-        return False
-    try:
-        key = issuer.public_key()
-        signed = (certificate.signature, certificate.tbs_certificate_bytes)
-        scheme = certificate.signature_algorithm_parameters
-        digest = certificate.signature_hash_algorithm
-        if isinstance(key, rsa.RSAPublicKey) and isinstance(scheme, padding.AsymmetricPadding) and digest:
-            key.verify(*signed, scheme, digest)
-        elif isinstance(key, ec.EllipticCurvePublicKey) and isinstance(scheme, ec.ECDSA):
-            key.verify(*signed, scheme)
-        else:
-            certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm):
-        return False
-    return True
+    return is_issued_by(certificate, certificate)
 
 
 def _preference(issuer: x509.Certificate, now: datetime) -> tuple[bool, bool, datetime]:

@@ -15,7 +15,7 @@ from typing import Any
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
-from hsmctl.base.settings.hints import config_set, settings_of
+from hsmctl.base.settings.hints import add_waiver
 from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult
 from hsmctl.key.rules.key_conditions import KeyAge
 from hsmctl.key.rules.lint_rules import Broken, Doubt
@@ -29,7 +29,7 @@ UNKNOWN_AGE = "unknown-age"
 """The `about` of a waiver that accepts the keys of unknown age, and none that is known to be too old."""
 _ACCEPT_OR_ROTATE = (
     "to accept keys of unknown age: "
-    + config_set(settings_of("waivers.KY-07", about=UNKNOWN_AGE, reason=Blank("TEXT"), until=Blank("YYYY-MM-DD")))
+    + add_waiver("KY-07", UNKNOWN_AGE)
     + "; to get a key of known age: "
     + Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")})
 )

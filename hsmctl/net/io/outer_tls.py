@@ -15,10 +15,10 @@ from datetime import datetime
 from hashlib import sha256
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.x509.oid import NameOID
 
 from hsmctl.base.bytestream import ByteStream
+from hsmctl.base.certificate_signatures import is_issued_by
 from hsmctl.host.rules.probe import ProbeAnswer
 
 _HANDSHAKE_RECORD = 22
@@ -76,13 +76,13 @@ def classify_certificate(der: bytes, anchors: Sequence[x509.Certificate], now: d
     try:
         certificate = x509.load_der_x509_certificate(der)
         subject = certificate.subject.rfc4514_string()
-        if any(_is_issued_by(certificate, anchor) for anchor in anchors):
+        if any(is_issued_by(certificate, anchor) for anchor in anchors):
             if not certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc:
                 return HandshakeResult(
                     ProbeAnswer.OPEN_TLS_UNTRUSTED, f"{subject}, expired or not valid yet", fingerprint
                 )
             return HandshakeResult(ProbeAnswer.OPEN_TLS_SERVER, f"{subject}, issued by the customer CA", fingerprint)
-        if _is_aws_name(certificate.subject) and _is_issued_by(certificate, certificate):
+        if _is_aws_name(certificate.subject) and is_issued_by(certificate, certificate):
             return HandshakeResult(ProbeAnswer.OPEN_TLS_SERVER, f"{subject}, self-signed", fingerprint)
     except ValueError as error:
         return HandshakeResult(ProbeAnswer.OPEN_TLS_UNTRUSTED, f"invalid certificate: {error}", fingerprint)
@@ -105,15 +105,6 @@ def certificate_in_handshake(received: bytes | bytearray) -> bytes:
             return bytes(chain[3 : 3 + int.from_bytes(chain[:3])])
         offset = end
     return b""
-
-
-def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    """Whether the issuer's key signed the certificate."""
-    try:
-        certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-        return False
-    return True
 
 
 def _is_aws_name(name: x509.Name) -> bool:

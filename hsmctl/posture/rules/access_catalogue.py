@@ -70,7 +70,7 @@ _CRYPTOGRAPHY = (
     rule(
         "CR-01",
         _HIGH,
-        "cluster certificates should be valid for more than 30 days",
+        "cluster certificates should use SHA-2 and be valid for more than 30 days",
         "clients refuse the connection; a cluster's own certificates cannot be replaced",
         Command("cluster show", cluster=SAME_CLUSTER, options={"-o": "wide"}),
         "NIST SP 800-53 SC-12, SC-17",

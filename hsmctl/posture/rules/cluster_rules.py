@@ -15,6 +15,7 @@ from hsmctl.base.command import Blank, Command, joined
 from hsmctl.base.errors import OtherCa
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
+from hsmctl.base.settings.hints import add_waiver
 from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
@@ -163,6 +164,19 @@ def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
         yield unknown(f"hsmctl knows no FIPS certificate of {cluster.hsm_type}")
     else:
         yield kept(f"mode FIPS; {cluster.hsm_type}: {_FIPS}")
+
+
+def certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
+    """CR-01. Clients accept a weak signature, so `status` does not report it."""
+    quiet = not_applicable("the cluster has no certificates yet")
+    yield from from_status(StatusTopic.CERTIFICATE, quiet=quiet)(status, facts)
+    if isinstance(facts.weak_hash, Failed):
+        yield unknown(str(facts.weak_hash.error), fix=facts.weak_hash.error.hint)
+    elif hash_name := facts.weak_hash.value:
+        fix = "only a new cluster gets another certificate; to accept this one: " + add_waiver("CR-01", hash_name)
+        yield replace(
+            broken(f"the cluster's certificate has a weak signature ({hash_name})", hash_name, fix), mild=True
+        )
 
 
 def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:

@@ -77,6 +77,8 @@ class ClusterFacts:
     copies: Outcome[BackupCopies] = _NOT_ASKED
     sharing: Outcome[BackupSharing] = _NOT_ASKED
     customer_ca: Outcome[str] = _NOT_ASKED
+    weak_hash: Outcome[str] = _NOT_ASKED
+    """The hash with which the cluster's certificate is signed, if it is weak."""
     audit_log: Outcome[AuditLogGroup] = _NOT_ASKED
     alarms: Outcome[Sequence[MetricAlarm]] = _NOT_ASKED
     keys: Outcome[LintResult] = _NOT_ASKED

@@ -111,7 +111,7 @@ _CLUSTER: Mapping[str, _Check] = {
     "NW-05": _Check("flow_logs", network_rules.flow_logs, also=("subnets",)),
     "NW-06": _Check("api_endpoints", network_rules.api_endpoint, also=("subnets",)),
     "NW-07": _Check("subnets", network_rules.subnets),
-    "CR-01": _status(StatusTopic.CERTIFICATE, quiet=not_applicable("the cluster has no certificates yet")),
+    "CR-01": _Check("status", cluster_rules.certificates, also=("weak_hash",)),
     "CR-02": _status(StatusTopic.TYPE, quiet=kept("AWS supports this type, and no migration is pending")),
     "CR-03": _Check("cluster", cluster_rules.fips),
     "CR-04": _Check("cluster", cluster_rules.customer_ca, also=("customer_ca",)),

@@ -139,8 +139,6 @@ def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
 
 def _unseen(row: Compared, evidence: ClusterEvidence) -> Clue:
     if row.kind is EvidenceKind.KEY and evidence.keys is not None:
-        if not evidence.unlisted:
-            return Clue("AWS counts more keys than were listed", "Its count is some minutes old.", "")
         reasons = "; ".join(f"{other.user}: {other.why}" for other in evidence.unlisted)
         says = f"A crypto user lists only its own, shared and public keys. Not listed: {reasons}."
         return Clue(f"These keys are not visible to {user_names(evidence.as_users)}", says, "")

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from support.sync.readings import NOW, answer, key, reading, silence, unreadable
+from support.sync.readings import answer, key, reading, silence, unreadable
 
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
-from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.evidence import Failed
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.verdict import SyncVerdict
-from hsmctl.token.rules.key import Key, MaterialKind
-from hsmctl.token.rules.replica import Inventory, Reading, Replica
+from hsmctl.token.rules.key import MaterialKind
+from hsmctl.token.rules.replica import Reading, Replica
 
 
 def cells(*readings: Reading) -> list[str]:
@@ -94,16 +94,6 @@ def test_check_values_that_two_vendors_define_are_never_called_different() -> No
         "reported",
         "different",
     ]
-
-
-def test_how_a_key_came_to_a_token_is_compared_only_among_those_of_one_origin() -> None:
-    made, imported = key(attributes="token local"), key(attributes="token")
-
-    def on(name: str, held: Key, vendor: str) -> Reading:
-        return Reading(Replica(name=name), Ok(Inventory(keys=(held,), taken_at=NOW, user="u", vendor=vendor)))
-
-    assert compare([on("a", made, "x"), on("b", imported, "x")]).verdict is SyncVerdict.ATTRIBUTES_DIFFER
-    assert compare([on("a", made, "x"), on("b", imported, "y")]).verdict is SyncVerdict.NO_DIFFERENCE_SEEN
 
 
 def test_left_overs_of_one_material_are_paired_as_renamed() -> None:

@@ -31,6 +31,9 @@ from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.hsm_limits import limits
 
+_MOST_CERTIFICATES = 60
+"""The most certificates that a cluster stores (user guide, quotas)."""
+
 
 @dataclass(frozen=True, slots=True)
 class ComparedItem:
@@ -156,7 +159,7 @@ class CoverageReport:
         if scope is None:
             return ""
         if scope.complete and scope.unseen_keys:
-            return f"AWS's last count had {counted(scope.unseen_keys, 'more key')}."
+            return f"{_count_surplus(scope.unseen_keys)}."
         if scope.complete and scope.unlisted:  # the count is some minutes old
             return f"AWS counts no keys of {user_names(scope.unlisted_users)}."
         if self.evidence.counts.get(KEY_METRIC):
@@ -206,7 +209,7 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
         if part is None:
             yield ComparedItem(f"{kind.capitalize()}s", "not checked", checked=False, kind=kind)
         elif len(part) > wrong:
-            unlisted = scope.unseen_keys if scope and kind is EvidenceKind.KEY else None
+            unlisted = scope.unseen_keys if scope and not scope.complete and kind is EvidenceKind.KEY else None
             total = len(part) + (unlisted or 0) if wrong or unlisted else None
             yield ComparedItem(counted_of(len(part) - wrong, total, kind), everywhere, checked=True, kind=kind)
     if not any(problem.kind is EvidenceKind.QUORUM for problem in problems):
@@ -214,9 +217,9 @@ def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) ->
             yield ComparedItem("Quorum settings", "not checked", checked=False, kind=EvidenceKind.QUORUM)
         else:
             yield ComparedItem("Quorum settings", "match", checked=True, kind=EvidenceKind.QUORUM)
-    if scope and (scope.unseen_keys or not scope.complete):
+    if scope and not scope.complete:
         item = counted(scope.unseen_keys, "key") if scope.unseen_keys else "Other keys"
-        result = f"of {user_names(scope.unlisted_users)}, not listed" if scope.unlisted else "only counted"
+        result = f"of {user_names(scope.unlisted_users)}, not listed"
         yield ComparedItem(item, result, checked=False, kind=EvidenceKind.KEY)
 
 
@@ -261,10 +264,20 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
     listed = len(evidence.keys)
     parts.append(f"{counted(listed, 'key')} checked as {user_names(evidence.as_users)}")
     on_hsms = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
-    if on_hsms is not None and on_hsms > listed:
+    if on_hsms is not None and key_scope.complete and 0 < on_hsms - listed <= _MOST_CERTIFICATES:
+        parts.append(_count_surplus(on_hsms - listed))
+    elif on_hsms is not None and on_hsms > listed:
         parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - listed:,} were only counted")
     complete = evidence.total in (None, listed) and on_hsms is not None and on_hsms <= listed
     return "; ".join(parts), complete and key_scope.complete and evidence.reaches_all
+
+
+def _count_surplus(surplus: int) -> str:
+    """Explain a count above a listing of all users. AWS does not say whether it counts stored certificates."""
+    says = f"AWS's count is {surplus:,} higher; it is some minutes old"
+    if surplus <= _MOST_CERTIFICATES:
+        says += ", and may include stored certificates"
+    return says
 
 
 def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> SyncVerdict:

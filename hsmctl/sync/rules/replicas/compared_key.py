@@ -14,6 +14,7 @@ from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.key_values import Holding as Holding
 from hsmctl.sync.rules.replicas.key_values import usual_attributes, usual_forms, usual_materials, usual_proofs
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass, ProofKind
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 
 _RANK: Mapping[Cell, int] = {cell: rank for rank, cell in enumerate(Cell)}
 ERRORS = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES)
@@ -22,6 +23,8 @@ UNSETTLED = (Cell.CHANGING, Cell.HEALING)
 """The states that can still change by themselves."""
 PROVENANCE = frozenset(("local", "always_sensitive", "never_extractable"))
 """Attributes that show how a key was created. They differ between the original and an imported copy."""
+FIXED_ON_CLOUDHSM = frozenset(("private", "copyable"))
+"""Attributes whose values CloudHSM chooses itself."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,12 +65,15 @@ class ComparedKey:
 def row(identity: Identity, holdings: Sequence[Holding | None], ignored: frozenset[str]) -> ComparedKey:
     """Compare one key on all replicas. None stands for an unreadable replica; at least one replica holds the key.
 
-    Attributes that are `ignored` are not compared.
+    Attributes that are `ignored` are not compared. If there are any, neither are uses that the key's type cannot have,
+    which some tokens report and others refuse.
     """
     present = [holding for holding in holdings if holding]
     first = present[0]
     if present.count(first) == len(present):
         return _row(identity, holdings, [first], [_equal_cell(first, material=True, proof=True)] * len(present))
+    if ignored and (class_uses := POSSIBLE_USES.get(identity.object_class)):
+        ignored |= {*class_uses} - {*possible_uses(first[0].key_type, identity.object_class)}
     holder_cells, drift = _judge(present, ignored)
     return _row(identity, holdings, present, holder_cells, drift)
 

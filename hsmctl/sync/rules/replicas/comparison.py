@@ -25,10 +25,19 @@ from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.past_check import Cell as Cell
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ERRORS as ERRORS
-from hsmctl.sync.rules.replicas.compared_key import PROVENANCE, UNSETTLED, equal_row, order, row, with_renamed
+from hsmctl.sync.rules.replicas.compared_key import (
+    FIXED_ON_CLOUDHSM,
+    PROVENANCE,
+    UNSETTLED,
+    equal_row,
+    order,
+    row,
+    with_renamed,
+)
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey as ComparedKey
 from hsmctl.sync.rules.replicas.key_values import Holding
 from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
@@ -256,7 +265,7 @@ def _keys(count: int) -> str:
 
 def compare(readings: Sequence[Reading]) -> Report:
     """Compare the readings of several replicas. The time grows with keys × replicas."""
-    ignored = frozenset[str]() if _of_one_origin(readings) else PROVENANCE
+    ignored = _uncopied_attributes(readings)
     equal, others = split_equal(_inventories(readings))
     readable = tuple(isinstance(reading.outcome, Ok) for reading in readings)
     rows = [equal_row(key, readable) for key in equal]
@@ -295,14 +304,14 @@ def only_cluster(replicas: Iterable[Replica]) -> str:
     return cluster_ids.pop() if len(cluster_ids) == 1 else ""
 
 
-def _of_one_origin(readings: Sequence[Reading]) -> bool:
-    """Whether all replicas belong to one cluster, or are tokens of one vendor."""
-    origins = [
-        (reading.replica.cluster_id, reading.outcome.value.vendor)
-        for reading in readings
-        if isinstance(reading.outcome, Ok)
-    ]
-    return len({cluster_id or vendor for cluster_id, vendor in origins}) <= 1
+def _uncopied_attributes(readings: Sequence[Reading]) -> frozenset[str]:
+    """The attributes that a copy from one replica to another cannot keep. A cluster's own copies keep all."""
+    replicas = [reading.replica for reading in readings if isinstance(reading.outcome, Ok)]
+    if len({replica.cluster_id or replica.name for replica in replicas}) <= 1:
+        return frozenset()
+    if len({bool(replica.cluster_id) or is_cloudhsm(replica) for replica in replicas}) > 1:
+        return PROVENANCE | FIXED_ON_CLOUDHSM
+    return PROVENANCE
 
 
 def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:

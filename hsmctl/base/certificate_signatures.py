@@ -1,0 +1,47 @@
+"""Who signed an X.509 certificate, and whether the signature is weak. The two questions are independent."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+_WEAK_HASHES = {"md5": "MD5", "sha1": "SHA-1"}
+
+
+def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+    """Whether the certificate names this issuer and was signed with its key.
+
+    The library's own test refuses what OpenSSL takes: SHA-1, and a name in another string type.
+    """
+    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
+
+    try:
+        if certificate.issuer != issuer.subject:
+            return False
+        key = issuer.public_key()
+        signed = (certificate.signature, certificate.tbs_certificate_bytes)
+        scheme = certificate.signature_algorithm_parameters
+        digest = certificate.signature_hash_algorithm
+        if isinstance(key, rsa.RSAPublicKey) and digest:
+            key.verify(*signed, scheme if isinstance(scheme, padding.PSS) else padding.PKCS1v15(), digest)
+        elif isinstance(key, ec.EllipticCurvePublicKey) and digest:
+            key.verify(*signed, ec.ECDSA(digest))
+        else:
+            certificate.verify_directly_issued_by(issuer)
+    except (InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm):
+        return False
+    return True
+
+
+def weak_hash(certificate: x509.Certificate) -> str:
+    """The name of the signature's hash if it is known to be weak; otherwise empty."""
+    from cryptography.exceptions import UnsupportedAlgorithm
+
+    try:
+        digest = certificate.signature_hash_algorithm
+    except UnsupportedAlgorithm:
+        return ""
+    return _WEAK_HASHES.get(digest.name, "") if digest else ""
