@@ -63,8 +63,12 @@ class AllKeyListings(Service):
         except Interrupted:
             raise
         except (Conflict, Denied, NoLibrary, UsageError) as error:
-            return self._without_token(first, error, deadline, may_prompt=may_prompt)
-        return self._with_other_users(listing, deadline, may_prompt=may_prompt)
+            all_keys = self._without_token(first, error, deadline, may_prompt=may_prompt)
+        else:
+            all_keys = self._with_other_users(listing, deadline, may_prompt=may_prompt)
+        if all_keys.scope is None or not all_keys.scope.missing:
+            return all_keys
+        return replace(all_keys, section=self.use(PasswordPlaces).section(all_keys.replica.cluster_id))
 
     def _read_password(self, replica: Replica, *, may_prompt: bool) -> None:
         """Read the password of the token's own user, before the time limit starts."""

@@ -19,6 +19,7 @@ from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER, set_token_cl
 from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.rules.parking import Parking
 from hsmctl.connection import Connection, Service
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Scope
@@ -34,6 +35,7 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge_par
 from hsmctl.sync.rules.history import past_comparison, past_evidence
 from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
 from hsmctl.sync.rules.request import Requirements, SyncRequest
+from hsmctl.sync.rules.required_keys import RequiredUsers
 from hsmctl.sync.rules.result import (
     ComparisonResult,
     EvidenceResult,
@@ -287,8 +289,12 @@ class SyncChecks(Service):
 
     def _with_listed_keys(self, result: ComparisonResult, replicas: Sequence[Replica]) -> ComparisonResult:
         cluster_ids = dict.fromkeys(replica.cluster_id for replica in replicas if replica.cluster_id)
-        required = {cluster_id: required_users(self.connection.context_of(cluster_id)) for cluster_id in cluster_ids}
+        required = {cluster_id: self._required_users(cluster_id) for cluster_id in cluster_ids}
         return with_listed_keys(result, required)
+
+    def _required_users(self, cluster_id: str) -> RequiredUsers:
+        required = required_users(self.connection.context_of(cluster_id))
+        return replace(required, section=self.use(PasswordPlaces).section(cluster_id))
 
     def _check_can_count(self, tokens: Sequence[Replica]) -> None:
         """Refuse --min-copies for a token whose HSMs no client host can report on."""
@@ -346,9 +352,7 @@ class SyncChecks(Service):
         deadline: float | None,
     ) -> EvidenceResult:
         report = self.check_cluster(cluster, levels, host, deadline)
-        return evidence_result(
-            cluster, levels, report, requirements, required_users(self.connection.context_of(cluster))
-        )
+        return evidence_result(cluster, levels, report, requirements, self._required_users(cluster.cluster_id))
 
     def _extend_time_limit(self, request: SyncRequest, seconds: float) -> None:
         """A command without --timeout starts with the shortest limit, which must not fail its requests to AWS."""

@@ -74,6 +74,15 @@ def test_settings_mean_the_same_in_memory_and_in_the_file(tmp_path: Path, values
     assert NewSettings.of(new.stored()) == new
 
 
+@pytest.mark.parametrize("section", [None, ClusterSection("billing")])
+def test_a_saved_place_of_a_password_replaces_the_old_one(tmp_path: Path, section) -> None:
+    (tmp_path / "config.toml").write_text(FILE + 'passwords.admin = { file = "/old" }')
+    new = NewSettings(about="it", values={"passwords.admin": "file:/new"}, section=section)
+    context = context_with(saved(tmp_path), new)
+    table = context.cluster[section.name] if section else context
+    assert table.passwords["admin"] == Source(SourceKind.FILE, ("/new",))
+
+
 def test_a_new_crypto_user_is_saved_with_the_place_of_its_password(region: EmptyRegion) -> None:
     ran = run(region, *CREATE, "--save")
     assert ran.code == 0, ran.err

@@ -231,3 +231,9 @@ def test_without_aws_a_section_by_name_is_written_with_a_warning(path):
     ran = hsmctl(world, "config", "set", "cluster.payments.user", "bob", folder=path.parent)
     assert ran.code == 0
     assert f"cluster.payments is ignored if payments has a section by id ({CLUSTER})" in ran.err
+
+
+def test_a_list_with_one_bracket_leads_to_two(path):
+    path.write_text(FILE.replace("[[", "[").replace("]]", "]"))
+    ran = config(path, "check")
+    assert "[[context.prod.clients]]" in ran.out + ran.err

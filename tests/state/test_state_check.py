@@ -165,3 +165,12 @@ def test_everything_is_read_on_a_full_disk(state, capsys) -> None:
     with full_disk():
         codes = {command(state, words) for words in READERS.values()}
     assert codes == {ExitCode.OK}
+
+
+@pytest.mark.parametrize("name", ["file", "file/state", "broken-link"])
+def test_doctor_fails_on_a_state_folder_that_cannot_be_made(tmp_path: Path, name: str) -> None:
+    (tmp_path / "file").touch()
+    (tmp_path / "broken-link").symlink_to("unmounted/state")
+    ran = hsmctl(World(), "doctor", folder=tmp_path / name, environ={"HSMCTL_CONFIG": str(tmp_path / "config.toml")})
+    assert ran.code == ExitCode.NO
+    assert "set HSMCTL_STATE_HOME" in ran.out

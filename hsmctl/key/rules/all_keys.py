@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hsmctl.base.settings.hints import set_token_cluster
+from hsmctl.base.settings.hints import ClusterSection, set_token_cluster
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.key.rules.token_scope import UNREADABLE_FIX
@@ -26,6 +26,8 @@ class AllKeys:
     """What cloudhsm-cli says of the keys, or why it could not be asked; None for such a token."""
     token_failure: str = ""
     """Why cloudhsm-cli alone has listed the keys, and so no certificate."""
+    section: ClusterSection | None = None
+    """Where a hint puts the cluster's settings; None for the context itself."""
 
     @property
     def gap(self) -> Doubt | None:
@@ -36,7 +38,7 @@ class AllKeys:
             return None
         fix = self.scope.fix
         if users := [other.user for other in self.scope.missing if other.reason is UnlistedReason.NO_PASSWORD]:
-            fix += "; to do without these keys: " + accept_command(users)
+            fix += "; or, to do without these keys: " + accept_command(users, self.section)
         if not self.replica.cluster_id:
             fix = set_token_cluster(self.replica.name)
         elif self.scope.unlisted is None and isinstance(self.reports, Doubt):

@@ -75,7 +75,8 @@ def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCo
         if not (problem.details and problem.details.kind is EvidenceKind.COUNT):
             return ExitCode.PARTIAL, problem.says
     if users := _unlisted_users(status):
-        return ExitCode.PARTIAL, f"{why_unaccepted(users)}; store a password, or run " + accept_command(users)
+        accept = accept_command(users, status.facts.section if status.facts else None)
+        return ExitCode.PARTIAL, f"{why_unaccepted(users)}; store a password, or run " + accept
     age = key_check_age(status)
     if age is None or age > max_age:
         return ExitCode.PARTIAL, "no recent check has listed the keys of every crypto user"

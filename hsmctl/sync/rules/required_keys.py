@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.fix import Fix
-from hsmctl.base.settings.hints import config_set
+from hsmctl.base.settings.hints import ClusterSection, config_set
 from hsmctl.base.text_format import user_names
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -38,6 +38,8 @@ class RequiredUsers:
     """Those who must list their keys in any case."""
     accepted: frozenset[str] = frozenset()
     """Those whose keys may be compared by count alone."""
+    section: ClusterSection | None = None
+    """Where a hint puts the cluster's settings; None for the context itself."""
 
     @classmethod
     def of(cls, checked_users: Collection[str], count_only_users: Collection[str]) -> RequiredUsers:
@@ -63,9 +65,10 @@ def why_unaccepted(users: Sequence[str]) -> str:
     return f"The keys of {user_names(users)} were not listed, and the setting count_only_users does not name {whom}"
 
 
-def accept_command(users: Sequence[str]) -> Command:
-    """The command that accepts a comparison by count for these users."""
-    return config_set({"count_only_users": ",".join(users)}, add=True)
+def accept_command(users: Sequence[str], section: ClusterSection | None) -> Command:
+    """The command that accepts a comparison by count for these users, and leaves other clusters as they are."""
+    values = {"count_only_users": ",".join(users)}
+    return section.command(values, add=True) if section else config_set(values, add=True)
 
 
 def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFinding | None:
@@ -86,7 +89,8 @@ def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFind
     fixes = [Fix.of_hint(other.fix) for other in scope.unlisted if other.user == users[0] and other.fix]
     steps = [NextStep(StepAction.REPAIR, "", fix.says, fix.command, due=True) for fix in fixes]
     says = "Counts show a key that an HSM lacks, but not one that differs."
-    steps.append(NextStep(StepAction.REPAIR, "Accept a comparison by count", says, accept_command(users), due=True))
+    accept = accept_command(users, required.section)
+    steps.append(NextStep(StepAction.REPAIR, "Accept a comparison by count", says, accept, due=True))
     return replace(_gap(why_unaccepted(users)), steps=tuple(steps))
 
 

@@ -1,0 +1,25 @@
+"""A printed command can be pasted: it ends its line, and keeps what was typed."""
+
+import pytest
+
+from hsmctl.base.command import Command, ShellContext, advice_lines, waive
+
+
+def test_an_alternative_to_a_command_has_its_own_line():
+    advice = "wait, or run " + Command("hsm add", cluster="orders") + ", or " + waive("--allow-outage")
+    lines = ["hint: wait, or run hsmctl hsm add orders", "      or --allow-outage REASON"]
+    assert advice_lines("hint: ", advice) == lines
+
+
+@pytest.mark.parametrize(
+    ("typed_options", "options", "expected"),
+    [
+        ({"--confirm": "orders"}, {"--admit": "sg-1"}, "orders --ca-key ca.key --confirm orders --admit sg-1"),
+        ({"--confirm": "orders"}, {"--confirm": "cluster-a"}, "cluster-a --ca-key ca.key --confirm cluster-a"),
+        ({}, {"--confirm": "cluster-a"}, "cluster-a --ca-key ca.key"),
+    ],
+)
+def test_a_repeated_command_is_confirmed_if_the_typed_one_was(typed_options, options, expected):
+    typed = Command("cluster up", "orders", cluster=None, options={"--ca-key": "ca.key", **typed_options})
+    again = Command("cluster up", "cluster-a", cluster=None, options=options, repeats=True)
+    assert again.in_context(ShellContext(typed=typed)) == f"hsmctl cluster up {expected}"
