@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, cast
@@ -114,7 +114,7 @@ class HsmctlApp(SessionApp):
                 return screen
         raise ScreenStackError("the app is closing")
 
-    def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
+    def go(self, noun: str, cluster: Cluster | None, item: Hashable = "") -> None:
         """Show a screen, with the row or HSM `item`. Without a cluster, Keys and Sync are the current token's."""
         token = self.current_screen.token or self.last_token
         if cluster is None and token and noun in (KEY.name, SYNC.name):
@@ -299,6 +299,8 @@ class HsmctlApp(SessionApp):
             self.last_token = location.token
         if target is source:
             return
+        if source.shows_repairs and source.cluster and location.noun != SYNC.name:  # Sync has its details
+            source.session.close_finished_repair(source.cluster)
         self._previous_location = source.location
         if not target.is_mounted:
             target.table.select_when_listed(location.item)

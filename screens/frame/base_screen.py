@@ -13,7 +13,7 @@ from hsmctl.screens.frame import table_commands
 from hsmctl.screens.frame.command_menu import CommandMenu
 from hsmctl.screens.frame.command_prompt import CommandPrompt
 from hsmctl.screens.frame.command_runner import CommandRunner, HandedOver
-from hsmctl.screens.frame.data_screen import DataScreen, Description
+from hsmctl.screens.frame.data_screen import DataScreen, Description, screen_of_problem
 from hsmctl.screens.frame.handover import Handover
 from hsmctl.screens.frame.navigation import Navigation
 from hsmctl.screens.frame.reloader import Reloader
@@ -21,7 +21,7 @@ from hsmctl.screens.frame.row_filter import RowFilter
 from hsmctl.screens.frame.screen_bars import ScreenBars
 from hsmctl.screens.frame.unavailable_command import why_refused
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
-from hsmctl.screens.state.command_list import COMMON, SYNC
+from hsmctl.screens.state.command_list import ATTENTION, COMMON, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.widgets.glyph import Spans
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.frame.own_data import OwnData
 
     from hsmctl.app.form_fields import FieldValues, Form
+    from hsmctl.status.rules.problem import Problem
 
 
 def token_values(form: Form, name: str) -> dict[str, Sequence[str]]:
@@ -98,7 +99,7 @@ class BaseScreen(DataScreen):
         self._reloader.begin()
 
     def come_back(self) -> None:
-        """Show nothing that is older than the problems that lead here."""
+        """Show nothing that is older than the problems that lead here, and no old failure."""
         self._reloader.come_back()
 
     def on_screen_resume(self) -> None:
@@ -134,6 +135,13 @@ class BaseScreen(DataScreen):
         if self.own:
             return self.own.at
         return super().data_time
+
+    @property
+    def read_errors(self) -> Sequence[HsmctlError]:
+        """Why the screen's own data could not be read the last time."""
+        if self.own and self.own.error:
+            return (self.own.error,)
+        return ()
 
     def reload(self) -> None:
         """Read the screen's own data again, because it is old or something has changed."""
@@ -243,19 +251,36 @@ class BaseScreen(DataScreen):
         self.menu.open_other_screens()
 
     async def action_fix(self) -> None:
-        """Open the fix of the selected problem."""
+        """Open the step of the selected problem, or else that of the worst one."""
         from hsmctl.screens.frame.fix import fix_action, open_fix
 
+        problem = self.problem
         if action := fix_action(self.selected_fix):
             await open_fix(self, self.runner, action)
-        elif self.problem and (self.problem.mark is Mark.PENDING or self.problem.steps):
-            self.notify(self.selected_fix.says or "There is nothing to do but wait", markup=False)
-        elif self.problem:
-            self.navigation.open_problem(self.problem)
+        elif problem and (problem.mark is Mark.PENDING or problem.steps) and not problem.next_step.command:
+            self.notify(problem.next_step.says or "There is nothing to do but wait", markup=False)
+        elif problem and screen_of_problem(problem) != self.noun:
+            self.navigation.open_problem(problem)
         elif self.selected_fix:
             self.action_describe()
+        elif problems := self.cluster_problems() or self.hsmctl_app.sessions.problems:
+            await self._fix_unselected(problem or problems[0])
         else:
-            self.notify("Nothing to fix here; ! lists all problems")
+            self.notify("Nothing to fix")
+
+    async def _fix_unselected(self, problem: Problem) -> None:
+        """Open a problem's step. That of another cluster is opened from the list of problems, which names it."""
+        from hsmctl.screens.frame.fix import fix_action, open_fix
+
+        app = self.hsmctl_app
+        action = fix_action(problem.next_step)
+        cluster = problem.cluster
+        if action and cluster and cluster == self.cluster and app.sessions.of(cluster) is self.session:
+            await open_fix(self, self.runner, action)
+            return
+        app.go(ATTENTION.name, self.chosen_cluster, problem.identity)
+        if action:
+            app.screen.post_message(HandedOver(FIX.name, ""))
 
     async def action_shell(self, name: str = "") -> None:
         """Open a shell on a client host; if there are several, ask which."""

@@ -15,6 +15,7 @@ from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.table import Table
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.sync.rules.repair_list import FinishedRepair
 
 
 class ClusterOrTokenScreen(BaseScreen):
@@ -44,6 +45,13 @@ class ClusterOrTokenScreen(BaseScreen):
     def check(self) -> SyncCheck:
         """The last check of the cluster, or else of the context's tokens."""
         return self.session.fleet.check(self.cluster)
+
+    @property
+    def finished_repair(self) -> FinishedRepair | None:
+        """The cluster's repair that has just ended."""
+        if self.cluster:
+            return self.fleet.finished_repairs.get(self.cluster.cluster_id)
+        return None
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:

@@ -307,7 +307,7 @@ class _FormRun:
         def before() -> None:
             self.settings.save()
             self._select_result(values)
-            if self.screen.table.id in ("hsms", "kms"):  # AWS chooses their ids
+            if self.screen.table.id == "kms":  # AWS chooses the ids
                 self.screen.table.select_returned(partial(self._returned_ids, len(self.session.fleet.runs)))
 
         try:

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from textual.types import CSSPathType
 
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.base.errors import HsmctlError
     from hsmctl.status.rules.problem import Problem
 
 Description = tuple[str, Sequence[Spans]]
@@ -89,6 +90,8 @@ class DataScreen(Screen[None]):
     """How table and details share the room: a class of `Split`."""
     spans_clusters: ClassVar[bool] = False
     """Whether its rows belong to several clusters, without being a choice between them."""
+    shows_repairs: ClassVar[bool] = False
+    """Whether it shows how a repair has ended, until the operator leaves it."""
     noun = "fleet"
     """The name it was opened by."""
 
@@ -202,6 +205,25 @@ class DataScreen(Screen[None]):
             for problem in problems
             if problem.cluster is None or problem.cluster.cluster_id == cluster.cluster_id
         ]
+
+    def subject_problems(self) -> Sequence[Problem]:
+        """Return the problems with what this screen speaks of, worst first. Its verdict is no better than they."""
+        if not self.fleet.problems:  # the first frame imports no rules
+            return ()
+        from hsmctl.screens.state.problem_screens import is_subject_of
+
+        problems: Sequence[Problem] = ()
+        if self.spans_clusters:
+            problems = self.hsmctl_app.sessions.problems
+            problems = [problem for problem in problems if problem.identity.cluster in self.fleet.problems]
+        elif self.cluster:
+            problems = self.fleet.problems.get(self.cluster.cluster_id, ())
+        return [problem for problem in problems if is_subject_of(self.noun, problem)]
+
+    @property
+    def read_errors(self) -> Sequence[HsmctlError]:
+        """Why the screen's own data could not be read the last time."""
+        return ()
 
     @property
     def on_top(self) -> bool:

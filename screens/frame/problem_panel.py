@@ -7,7 +7,7 @@ from datetime import datetime
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.capitals import capital, sentence
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans, wrap_text
 from hsmctl.screens.widgets.explained_table import ExplainedTable
@@ -25,7 +25,6 @@ _ROOMY = 96
 _SHORTEST_TITLE = 16
 _CAUSE_LINES = 3
 """So many lines are shown of a cause, even if the other problems then scroll out of sight."""
-_GONE = "The problem that was selected is gone."
 
 
 class ProblemPanel(Panel):
@@ -37,17 +36,14 @@ class ProblemPanel(Panel):
         *,
         of_several: bool,
         keys: Callable[[Problem, int], Spans] | None = None,
-        instead: Callable[[Problem], str] | None = None,
     ) -> None:
         """`of_several` means that the problems may be those of several clusters, so that each names its own.
 
-        `keys` makes the last line of the explanation, if that is not always `problem_keys`. If `instead` returns a
-        sentence, that takes the place of the explanation.
+        `keys` makes the last line of the explanation, if that is not always `problem_keys`.
         """
         self._now = now
         self._of_several = of_several
         self._keys = keys or problem_keys
-        self._instead = instead
         self.table: ExplainedTable[Problem] = ExplainedTable(
             lambda problem: problem.identity, self._explanation, id="attention"
         )
@@ -67,8 +63,6 @@ class ProblemPanel(Panel):
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
         """What the title leaves out and the effect, or else the next step; then the current step and the keys."""
-        if self._instead and (says := self._instead(problem)):
-            return [((f"   {says}", TextRole.MUTED),)]
         if self.is_attached and self.screen.has_class("-tall"):
             most_lines = 5
         elif self.table.counts[0] == 1:
@@ -84,8 +78,6 @@ class ProblemPanel(Panel):
         explanation = explanation or problem.next_step.says
         spans = ("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)
         lines = wrap_spans(spans, width, max(most_lines, _CAUSE_LINES)) if explanation else ()
-        if self.table.is_selection_gone:
-            return [*lines, (("   ", TextRole.PLAIN), *keycap("↓", "Select"), (_GONE, TextRole.MUTED))]
         return [*lines, self._keys(problem, width)]
 
 
@@ -104,16 +96,19 @@ def split_title(says: str, width: int) -> tuple[str, str]:
 
 
 def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: Sequence[TableColumn[Problem]]) -> None:
-    """Show problems. The cursor stays with one that has become better known, as when a check names the missing key."""
+    """Show problems. The cursor stays with one that has become better known, as when a check names the missing key.
+
+    After one that is solved, the worst is selected.
+    """
     selected = table.current
     old_identities = {problem.identity for problem in table.rows.items}
     table.show(problems, columns)
-    if selected is None:
+    if selected is None or not table.is_selection_gone:
         return
     new_problems = [problem for problem in problems if problem.identity not in old_identities]
     successors = [problem for problem in new_problems if _succeeds(problem, selected)]
-    if table.is_selection_gone and len(successors) == 1:
-        table.select(successors[0].identity)
+    if len(successors) != 1 or not table.select(successors[0].identity):
+        table.select(table.rows.shown[0].identity)
 
 
 def _succeeds(problem: Problem, earlier: Problem) -> bool:
@@ -192,18 +187,6 @@ def problem_columns(
     if any(map(since, problems)):
         columns += times
     return tuple(columns)
-
-
-def sentence(text: str) -> str:
-    """Begin with a capital letter, unless the first word is a name."""
-    first = text.partition(" ")[0]
-    if first.lower() in _OPENERS:
-        return text[:1].upper() + text[1:]
-    return text
-
-
-_OPENERS = frozenset({"a", "all", "could", "initialized", "key", "keys", "last", "no", "on", "only", "operation"})
-_OPENERS |= {"not", "rule", "the", "there", "user"}
 
 
 def _whose(problem: Problem) -> str:

@@ -9,6 +9,9 @@ from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 
+from hsmctl.base.errors import Denied, LoginBlocked, PinRefused
+from hsmctl.base.marks import Mark
+
 
 class Reloader:
     """Keeps one screen up to date while it is visible."""
@@ -20,6 +23,9 @@ class Reloader:
         self._loaded_at = session.connection.clock.now()
         self._fleet_shown: FleetState | None = None
         self._problems_at_load: set[Hashable] = set()
+        self._alarms_at_load: set[Hashable] = set()
+        self._has_new_alarm = False
+        self._was_denied = False
 
     def begin(self) -> None:
         """Note that the screen makes its first reading."""
@@ -27,11 +33,15 @@ class Reloader:
         self.catch_up()
 
     def come_back(self) -> None:
-        """Drop what the screen has read and read again, if one of its problems has come or gone since."""
+        """Read again if one of the screen's problems has come or gone, or if it failed for anything but a PIN."""
         screen = self._screen
+        errors = screen.read_errors
         if screen.reloads_by_itself and self._problems() != self._problems_at_load:
             self._note_load()
             screen.forget()
+            screen.reload()
+        elif errors and not any(isinstance(error, PinRefused | LoginBlocked) for error in errors):
+            self._note_load()
             screen.reload()
 
     def catch_up(self, _: object = None) -> None:
@@ -42,9 +52,11 @@ class Reloader:
         if self._fleet_shown is not screen.fleet:
             self._fleet_shown = screen.fleet
             screen.update_data(screen.fleet)
+            self._has_new_alarm = screen.reloads_by_itself and not self._alarms() <= self._alarms_at_load
+        self._notice_denial()
         now = screen.session.connection.clock.now()
         something_changed = self._epoch != screen.session.epoch
-        if (something_changed or self._is_due(now)) and not screen.busy:
+        if (something_changed or self._has_new_alarm or self._is_due(now)) and not screen.busy:
             self._note_load()
             screen.reload()
 
@@ -53,6 +65,19 @@ class Reloader:
         self._epoch = session.epoch
         self._loaded_at = session.connection.clock.now()
         self._problems_at_load = self._problems()
+        self._alarms_at_load = self._alarms()
+        self._has_new_alarm = False
+
+    def _notice_denial(self) -> None:
+        """Ask AWS when the screen is first refused or accepted again: all screens share the credentials."""
+        is_denied = any(isinstance(error, Denied) for error in self._screen.read_errors)
+        if is_denied != self._was_denied:
+            self._was_denied = is_denied
+            self._screen.hsmctl_app.look()
+
+    def _alarms(self) -> set[Hashable]:
+        """Return the critical problems with the screen's subject; rows from before them may have a wrong tick."""
+        return {problem.identity for problem in self._screen.subject_problems() if problem.mark is Mark.BAD}
 
     def _problems(self) -> set[Hashable]:
         """The problems that lead to this screen. With another sentence, one has another cause or extent."""

@@ -27,6 +27,11 @@ class RowData(Generic[Data]):
         """When the last answer arrived."""
         self._again: dict[Hashable, Callable[[], Awaitable[Data]]] = {}
 
+    @property
+    def errors(self) -> list[HsmctlError]:
+        """Why rows could not be read."""
+        return [outcome.error for outcome in self.outcomes.values() if isinstance(outcome, Failed)]
+
     def read(self, row: Hashable, ask: Callable[[], Awaitable[Data]]) -> None:
         """Begin to read a row. If it is being read, that answer may be outdated, so it is read once more."""
         if row in self.awaited:

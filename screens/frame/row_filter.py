@@ -47,8 +47,8 @@ class RowFilter:
             note = ""
             if total:
                 note = screen.list_note(shown, total)
-            if screen.table.is_selection_gone:
-                note = f"the selected row is gone; ↑↓ select another · {note}"
+            if screen.table.is_selection_gone and shown:
+                note = f"↑↓ select a row · {note}"
             screen.list_panel.note(note)
         screen.hide_empty_details()
         for line in screen.query_children(FilterLine):  # every second, so it does not search all widgets

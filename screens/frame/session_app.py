@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -78,7 +78,7 @@ class SessionApp(BaseApp[None]):
         """The context and region of the current screen."""
 
     @abstractmethod
-    def go(self, noun: str, cluster: Cluster | None, item: str = "") -> None:
+    def go(self, noun: str, cluster: Cluster | None, item: Hashable = "") -> None:
         """Show a screen, with the row or HSM `item`."""
 
     @abstractmethod

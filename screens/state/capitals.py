@@ -30,3 +30,15 @@ def label_text(name: str) -> str:
     """Write a name as a label: with a capital letter, and with abbreviations in capitals."""
     words = " ".join(_ABBREVIATIONS.get(word, word) for word in name.split(" "))
     return words[:1].upper() + words[1:]
+
+
+def sentence(text: str) -> str:
+    """Begin with a capital letter, unless the first word is a name."""
+    first = text.partition(" ")[0]
+    if first.lower() in _OPENERS:
+        return text[:1].upper() + text[1:]
+    return text
+
+
+_OPENERS = frozenset({"a", "all", "could", "initialized", "key", "keys", "last", "no", "on", "only", "operation"})
+_OPENERS |= {"not", "rule", "the", "there", "user"}

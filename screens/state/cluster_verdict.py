@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from hsmctl.screens.state.capitals import sentence
 from hsmctl.screens.state.cluster_problems import (
     causes_of,
     check_mark,
@@ -62,8 +63,9 @@ def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
         return Verdict(Mark.BAD, "unsafe", f"{risk}. Press I to activate it.")
     if cluster.state.awaits_activation:
         return Verdict(mark, "not ready", "The cluster cannot hold keys yet. Press I to finish it.")
-    if fleet.error:
-        return Verdict(Mark.UNREADABLE, "unknown", f"AWS could not be read, so this may be outdated: {fleet.error}")
+    if fleet.error or (fleet.status_error and not problems):
+        says = f"AWS could not be read, so this may be outdated: {fleet.unread_because}"
+        return Verdict(Mark.UNREADABLE, "unknown", says)
     if problems:
         return Verdict(mark, problem_word(problems[0]), _summary(cluster, problems))
     if not cluster.hsms:
@@ -82,6 +84,19 @@ def checked_earlier(passed_at: datetime) -> Verdict:
     """Return the verdict on keys that only a recorded check has seen; they may have changed since."""
     says = f"The last sync check passed at {instant(passed_at)}. Press c to check again."
     return Verdict(Mark.UNPROVEN, "checked earlier", says)
+
+
+def problem_verdict(problem: Problem) -> Verdict:
+    """Return the verdict of a screen whose worst problem is this one."""
+    return Verdict(problem.mark, problem_word(problem), sentence(problem.summary or problem.says))
+
+
+def worse_verdict(own: tuple[Mark, str, str], problems: Sequence[Problem]) -> Verdict:
+    """Return a screen's verdict on what it has read, or that of the first of its problems if that is worse."""
+    verdict = Verdict(*own)
+    if problems and verdict.mark.tone is not Tone.BAD and rank(problems[0].mark) < rank(verdict.mark):
+        return problem_verdict(problems[0])
+    return verdict
 
 
 def problem_word(worst: Problem) -> str:
@@ -134,16 +149,22 @@ def _named(problem: Problem) -> str:
 
 def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | None, str]]:
     """Yield the sign and the name of each area; None for an area that there is nothing to say about."""
-    active = len(cluster.active_hsms)
-    total = len(cluster.hsms)
-    if active == total:
-        hsms = counted(total, "HSM")
-    else:
-        hsms = f"{active} of {total} HSMs"
-    yield _area_mark(cluster, fleet, "hsm", StatusTopic.HSM), f"{hsms} active"
+    mark = _area_mark(cluster, fleet, "hsm", StatusTopic.HSM)
+    yield mark, _hsm_count(cluster, mark)
     yield _keys_mark(cluster, fleet), "Key sync"
     for name, screen, topic in _AREAS:
         yield _area_mark(cluster, fleet, screen, topic), name
+
+
+def _hsm_count(cluster: Cluster, mark: Mark | None) -> str:
+    """Count the active HSMs, unless all are active and their sign is about something else."""
+    active = len(cluster.active_hsms)
+    total = counted(len(cluster.hsms), "HSM")
+    if active < len(cluster.hsms):
+        return f"{active} of {total} active"
+    if active and mark and rank(mark) < rank(Mark.PENDING):
+        return "HSMs"
+    return f"{total} active"
 
 
 def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTopic) -> Mark | None:

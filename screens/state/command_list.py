@@ -99,7 +99,7 @@ LINE = UiCommand(name="line", help="type a command or the name of a screen", key
 HELP = UiCommand(name="help", help="explain keys, commands and symbols", key="question_mark")
 REFRESH = UiCommand(name="refresh", help="refresh now", key="r")
 DESCRIBE = UiCommand(name="describe", label="details", help="show all details of the selected item", key="d")
-FIX = UiCommand(name="fix", help="open the fix of the selected problem; in Network, copy it", key="f")
+FIX = UiCommand(name="fix", help="open the next step of the selected problem, or of the worst", key="f")
 COPY = UiCommand(name="copy", help="copy the id of the selected item", key="y")
 COPY_FIX = UiCommand(name="copy_fix", label="copy command", help="copy the shell command of the next step", key="Y")
 ALL_KEYS = UiCommand(name="all", label="all keys", help="show all keys, or only those that differ", key="a")

@@ -21,7 +21,7 @@ from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.fleet_state import FleetState
 
 from hsmctl.base.conveniences import Conveniences
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.tokens import has_only_tokens
@@ -103,6 +103,8 @@ class ContextSession:
         self._read_in: dict[str, int] = {}
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
         self._checking: defaultdict[str, Lock] = defaultdict(Lock)
+        self._checks_to_repeat: set[str] = set()
+        """The ids of the clusters whose check failed before the credentials were renewed."""
         self._checking_tokens = Lock()
         self._reading_stored = Lock()
         self._last_answer_seconds = 0.0
@@ -284,10 +286,24 @@ class ContextSession:
             account, region, clusters, self._last_answer_seconds = await call(self._describe)
             slow_twice = min(previous_seconds, self._last_answer_seconds) >= SLOW_SECONDS
             slow_seconds = self._last_answer_seconds if slow_twice else 0.0
+            if self.fleet.error and not isinstance(self.fleet.error, Unreachable):
+                self._recover()
             fleet = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
             self._set_fleet(fleet._replace(read_at=self.connection.clock.now(), slow_seconds=slow_seconds))
         except HsmctlError as error:
             self._set_fleet(self.fleet._replace(error=error))
+
+    def _recover(self) -> None:
+        """Have everything read again, because AWS accepts the credentials again."""
+        self.invalidate()
+        self._checks_to_repeat = {
+            cluster_id for cluster_id, check in self.fleet.checks.items() if check.may_be_repeated
+        }
+
+    def close_finished_repair(self, cluster: Cluster) -> None:
+        """Stop showing how the cluster's repair has ended."""
+        if self._facts.repairs.finished.pop(cluster.cluster_id, None):
+            self._set_fleet(self.fleet)
 
     async def read_holds(self) -> None:
         """Read the holds on clusters; if that fails, the last known ones stay, with the error."""
@@ -334,8 +350,8 @@ class ContextSession:
         from hsmctl.screens.state.sync_check import CheckOptions
 
         check = self.fleet.check(cluster)
-        usual_options = check.options
-        if options:
+        self._checks_to_repeat.discard(cluster.cluster_id)
+        if options and not options.once:
             check = replace(check, options=replace(options, deep=False))  # later checks must not use the keys
         check = replace(check, running=True)
         self._read_in[cluster.cluster_id] = self.epoch
@@ -355,8 +371,6 @@ class ContextSession:
         except HsmctlError as error:
             check = replace(check, error=error)
         finally:
-            if options and options.once:
-                check = replace(check, options=usual_options)
             self._set_check(
                 cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
             )
@@ -463,6 +477,8 @@ class ContextSession:
         check = self.fleet.check(cluster)
         if not cluster.state.in_service or check.running:
             return False
+        if cluster.cluster_id in self._checks_to_repeat:
+            return True
         if not self.conveniences.free_reads:
             ends = [run.ended for run in self.fleet.runs if run.plan.cluster_id == cluster.cluster_id]
             was_changed = any(end and check.ended and end > check.ended for end in ends)

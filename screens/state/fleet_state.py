@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from hsmctl.status.rules.facts import Facts
     from hsmctl.status.rules.problem import Problem
     from hsmctl.status.rules.status import ClusterStatus
+    from hsmctl.sync.rules.repair_list import FinishedRepair
 
 _NONE: Mapping[str, Any] = MappingProxyType({})
 
@@ -46,6 +47,8 @@ class FleetState(NamedTuple):
     """Why holds could not be read. Until they are, deleting is not considered safe."""
     problems: Mapping[str, tuple[Problem, ...]] = _NONE
     """By cluster id: what the rules of `hsmctl status` find in all that is known so far, worst first."""
+    finished_repairs: Mapping[str, FinishedRepair] = _NONE
+    """By cluster id: the repair that has ended while the UI was open, until the operator has seen that."""
     statuses: Mapping[str, ClusterStatus] = _NONE
     """By cluster id: the whole status, once its sources have answered."""
     status_read_at: datetime | None = None

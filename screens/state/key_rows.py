@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from datetime import datetime
 from typing import NamedTuple
 
 from hsmctl.screens.state.mark_rank import rank
@@ -18,7 +19,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Severity
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Connection
@@ -86,6 +87,11 @@ class KeySync(NamedTuple):
         """Whether HSMs were seen to differ."""
         return self.mark in (Mark.BAD, Mark.DIFFERENT, Mark.ATTRIBUTES)
 
+    @property
+    def is_uneven(self) -> bool:
+        """Whether HSMs differ, or one lacks the key and it is not known to be new."""
+        return self.differs or self is _NEW_OR_MISSING
+
 
 _UNCHECKED = KeySync(Mark.UNPROVEN, "sync not checked", "No sync check has seen it yet")
 _NOT_LISTED = KeySync(
@@ -109,6 +115,8 @@ class CliListing(NamedTuple):
     listing: ClusterKeyListing
     connected: int
     """To how many HSMs its host was connected."""
+    at: datetime | None = None
+    """When the listing began."""
 
 
 class KeyRow(NamedTuple):
@@ -223,6 +231,7 @@ def read_reports(connection: Connection, listing: Listing) -> CliListing:
     cluster_id = listing.replica.cluster_id
     listings = connection.use(KeyListings)
     login = connection.login(listing.replica)
+    began = connection.clock.now()
     deadline = connection.clock.monotonic() + REPORT_SECONDS
     with connection.console.open(cluster_id) as console:
         connected = len(console.hsms())
@@ -232,7 +241,7 @@ def read_reports(connection: Connection, listing: Listing) -> CliListing:
         raise reported.errors[login.user.lower()]
     if reported.unlisted:
         reported = replace(reported, count=connection.use(AllKeyListings).count(listing))
-    return CliListing(reported, connected)
+    return CliListing(reported, connected, began)
 
 
 def keys_seen_by(user: str, rows: Sequence[KeyRow]) -> list[Key]:
@@ -291,10 +300,23 @@ def key_rows(
     noun = "HSM" if compared_hsms else "token"
     sync_by_cells: dict[tuple[Cell, ...], KeySync] = {}  # most keys have the same cells
 
-    causes = {name: problem.cause for problem in problems if problem.details for name in problem.details.references}
+    named = {name: problem for problem in problems if problem.details for name in problem.details.references}
+    is_listing_newer = bool(cli and cli.at and check.at and cli.at > check.at)
     was_just_listed = bool(evidence and evidence.keys is not None and check.at and now - check.at < SETTLED)
 
     def sync_of(key: Key, report: ReportedKey | None) -> KeySync:
+        """A key keeps its tick only while neither a newer listing nor an open problem contradicts it."""
+        sync = checked_sync(key, report)
+        if report is None or sync.mark.tone is not Tone.GOOD:
+            return sync
+        if is_listing_newer and (difference := _of_report(report, _MISSING)):
+            return difference
+        problem = named.get(report.reference)
+        if problem and problem.mark is not Mark.PENDING:
+            return KeySync(problem.mark, "unresolved", problem.says, "Found by a sync check")
+        return sync
+
+    def checked_sync(key: Key, report: ReportedKey | None) -> KeySync:
         if row := compared.get(key.identity):
             if row.cells not in sync_by_cells:
                 sync_by_cells[row.cells] = _of_comparison(row, replica_names, noun)
@@ -308,7 +330,7 @@ def key_rows(
             return _of_report(checked_report, _MISSING) or _of_coverage(checked_report, evidence)
         if report is None:
             return unchecked
-        cause = causes.get(report.reference)
+        cause = named[report.reference].cause if report.reference in named else None
         if cause is Cause.MISSING:
             partial = _MISSING
         elif cause is Cause.COPYING or was_just_listed:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.watched_repairs import WatchedRepairs
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -17,7 +18,7 @@ from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.status.rules.causes import during_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
-from hsmctl.status.rules.problem import Problem
+from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
 NewerFacts = Mapping[str, Any]
@@ -41,6 +42,7 @@ class KnownFacts:
     def __init__(self) -> None:
         self.newer: dict[str, NewerFacts] = {}
         """By cluster id: what views and checks have read since the last status began."""
+        self.repairs = WatchedRepairs()
         self._read: dict[str, Facts] = {}
         self._judged: dict[str, tuple[_Sources, ClusterStatus]] = {}
 
@@ -70,12 +72,14 @@ class KnownFacts:
         statuses = {cluster_id: status for cluster_id, (_, status) in self._judged.items()}
         checks = dict(fleet.checks)
         for cluster_id, status in statuses.items():
+            self.repairs.watch(status, now)
             if status.facts and (check := checks.get(cluster_id)):
-                overtaken = not check.waiting_for and is_overtaken(check.memory, status.facts.memory)
+                overtaken = not check.waiting_for and _is_outdated(check, status.facts, status.problems)
                 if overtaken != check.is_overtaken:
                     checks[cluster_id] = replace(check, is_overtaken=overtaken)
         return fleet._replace(
             checks=checks,
+            finished_repairs=dict(self.repairs.finished),
             opened_at=fleet.opened_at or now,
             problems={cluster_id: _shown(status, fleet, now) for cluster_id, status in statuses.items()},
             statuses={cluster_id: status for cluster_id, status in statuses.items() if cluster_id in self._read},
@@ -96,6 +100,34 @@ class KnownFacts:
         if newer:
             facts = replace(facts, **newer)
         return sources, cluster_status(_with_own_check(facts, check))
+
+
+def _is_outdated(check: SyncCheck, facts: Facts, problems: Iterable[Problem]) -> bool:
+    """Return whether what was seen after a check contradicts its result."""
+    if is_overtaken(check.memory, facts.memory):
+        return True
+    if _hsms_of_failed_check(check) - {hsm.hsm_id for hsm in facts.cluster.hsms}:
+        return True
+    if check.at is None or facts.at <= check.at:
+        return False
+    return any(_was_missed(problem, check) for problem in problems)
+
+
+def _hsms_of_failed_check(check: SyncCheck) -> set[str]:
+    if check.coverage and check.coverage.problems:
+        return set(check.coverage.evidence.active)
+    if check.judgement and check.noun == "HSM":
+        return set(check.judgement.reasons)
+    return set()
+
+
+def _was_missed(problem: Problem, check: SyncCheck) -> bool:
+    """Return whether the status has just seen a difference that the check does not show."""
+    if problem.details is None or problem.at or problem.severity is not StatusSeverity.CRITICAL:
+        return False
+    if check.coverage:
+        return all(finding.identity != problem.details.identity for finding in check.coverage.problems)
+    return problem.topic is StatusTopic.KEYS and not (check.judgement and check.judgement.problems)
 
 
 def _serves(cluster: Cluster) -> bool:

@@ -1,4 +1,4 @@
-"""Which screen shows the details of a problem."""
+"""Which screen shows the details of a problem, and which others speak of its subject."""
 
 from __future__ import annotations
 
@@ -27,3 +27,15 @@ def screen_of(problem: Problem) -> str:
     if problem.topic is StatusTopic.HSM and problem.hsms:
         return "hsm"
     return _BY_CAUSE.get(problem.cause) or _BY_TOPIC.get(problem.topic, "cluster")
+
+
+def is_subject_of(noun: str, problem: Problem) -> bool:
+    """Return whether a screen speaks of what the problem is about, so that it must show no pass."""
+    own_screen = screen_of(problem)
+    if noun == "key":
+        return own_screen == "sync"
+    if noun == "sync" and problem.cause is not Cause.TOO_FEW:  # too few approvers are no difference
+        return problem.topic in (StatusTopic.KEYS, StatusTopic.USERS)
+    if noun == "clients" and problem.client:
+        return True
+    return own_screen == noun

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import Denied, HsmctlError, PinRefused
+from hsmctl.base.errors import Denied, HsmctlError, LoginBlocked, PinRefused
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.sync.rules.request import SyncRequest
 
@@ -58,14 +58,17 @@ class SyncCheck:
     memory: Outcome[Memory] | None = None
     """What was remembered of the cluster right after it."""
     is_overtaken: bool = False
-    """Whether a later look has found or closed a problem."""
+    """Whether a later look has found or closed a problem, or an HSM of a failed check is gone."""
 
     @property
     def current(self) -> SyncCheck:
         """The check, without its results if they are outdated."""
-        if self.is_overtaken:
-            return SyncCheck(past=self.past, running=self.running, error=self.error)
-        return self
+        return self.without_results if self.is_overtaken else self
+
+    @property
+    def without_results(self) -> SyncCheck:
+        """Only the history of the check, and whether it is running or has failed."""
+        return SyncCheck(past=self.past, running=self.running, error=self.error)
 
     @property
     def report(self) -> Report | None:
@@ -90,6 +93,13 @@ class SyncCheck:
             or isinstance(self.not_read, PinRefused)
             or any(map(_refused, readings))
         )
+
+    @property
+    def may_be_repeated(self) -> bool:
+        """Whether it failed or could not ask a source, and a new attempt would not try a refused PIN."""
+        if self.error:
+            return not isinstance(self.error, PinRefused | LoginBlocked)
+        return bool(self.coverage and self.coverage.evidence.failures) and not self.login_refused
 
     @property
     def noun(self) -> str:

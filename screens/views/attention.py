@@ -78,13 +78,6 @@ class AttentionScreen(OverallScreen):
             return (problem.brief or "finding", problem_lines((problem,), width))
         return None
 
-    async def action_fix(self) -> None:
-        """Open the fix of the selected problem; if that is gone, only select the next."""
-        if self.problems.is_selection_gone:
-            self.problems.action_move(1)
-        else:
-            await super().action_fix()
-
     def action_open(self) -> None:
         """Open the screen about the selected finding."""
         if self.problems.current:
@@ -92,8 +85,6 @@ class AttentionScreen(OverallScreen):
 
     def _detail(self, room: Size) -> list[Spans]:
         problem = self.problems.current
-        if self.problems.is_selection_gone:
-            return [((" The problem that was selected is gone. ↑ or ↓ selects another.", TextRole.MUTED),)]
         if problem is None:
             return []
         lines = problem_lines((problem,), room.width)

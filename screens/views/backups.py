@@ -11,8 +11,8 @@ from typing import ClassVar
 
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.own_data import OwnData
-from hsmctl.screens.frame.problem_panel import sentence
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import sentence
 from hsmctl.screens.state.cluster_verdict import problem_word
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command
 from hsmctl.screens.state.command_list import FILTER

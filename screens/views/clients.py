@@ -26,6 +26,7 @@ from hsmctl.screens.state.client_rows import (
     read_probes,
 )
 from hsmctl.screens.state.cluster_problems import problems_of
+from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import UiCommand, form_command, report_command
 from hsmctl.screens.state.command_list import DESCRIBE, FIX, PROBE, SHELL
 from hsmctl.screens.state.context_session import ContextSession
@@ -154,6 +155,11 @@ class ClientsScreen(BaseScreen):
         """Show the tests that were run on another screen."""
         self._read_probes()
 
+    @property
+    def read_errors(self) -> Sequence[HsmctlError]:
+        """Why hosts could not be checked."""
+        return self._readings.errors
+
     def reload(self) -> None:
         """Check all hosts again; AWS is asked once for all of them."""
         self._read([row.name for row in self._rows() if row.is_readable])
@@ -189,7 +195,8 @@ class ClientsScreen(BaseScreen):
         note = ""
         if self._readings.awaited:
             note = "checking…"
-        self.verdict.draw(lambda room: verdict_lines(*clients_verdict(rows), room.width, note))
+        verdict = worse_verdict(clients_verdict(rows), self.subject_problems())
+        self.verdict.draw(lambda room: verdict_lines(*verdict, room.width, note))
         self.detail.update()
 
     def tick(self) -> None:

@@ -353,6 +353,11 @@ class OperationScreen(BaseScreen):
         """Read the journal again."""
         self.read()
 
+    @property
+    def read_errors(self) -> Sequence[HsmctlError]:
+        """Why the journal could not be read."""
+        return (self._error,) if self._error else ()
+
     def reload(self) -> None:
         """Read the journal again."""
         self.read()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import ClassVar, NamedTuple
 
@@ -117,6 +117,7 @@ class RecoveryScreen(ClusterBaseScreen):
         self._rows_by_part: dict[str, list[RecoveryRow]] = {}
         self._times: dict[str, datetime] = {}
         self._reading = set(_PARTS)
+        self._errors: list[HsmctlError] = []
         self.rows: Table[RecoveryRow] = Table(COLUMNS, lambda row: (row.about, row.finding.topic), id="recovery")
         super().__init__(session, cluster, self.rows)
 
@@ -158,9 +159,15 @@ class RecoveryScreen(ClusterBaseScreen):
         """Read all parts again."""
         self.reload()
 
+    @property
+    def read_errors(self) -> Sequence[HsmctlError]:
+        """Why parts could not be read."""
+        return self._errors
+
     def reload(self) -> None:
         """Read all parts in the background; the old rows stay until then."""
         self._reading = set(_PARTS)
+        self._errors = []
         self.verdict.update()
         self.workers.cancel_group(self, "recovery")
         for part in _PARTS:
@@ -173,6 +180,7 @@ class RecoveryScreen(ClusterBaseScreen):
         try:
             self._rows_by_part[part] = await call(lambda: _PARTS[part](connection, cluster), seconds=2 * SECONDS)
         except HsmctlError as error:
+            self._errors.append(error)
             self._rows_by_part[part] = [RecoveryRow("", unread(part, Failed(error)))]
         self._times[part] = connection.clock.now()
         self._reading.discard(part)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from functools import partial
 from typing import ClassVar
@@ -27,7 +27,7 @@ from textual.geometry import Size
 
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Denied
+from hsmctl.base.errors import Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, value_or
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.settings.hints import FILE, NAME, set_token
@@ -104,8 +104,7 @@ class TokensScreen(OverallScreen):
     @property
     def reloads_by_itself(self) -> bool:
         """Not after a login was refused."""
-        failures = (outcome for outcome in self._facts.outcomes.values() if isinstance(outcome, Failed))
-        return not any(isinstance(failure.error, Denied) for failure in failures)
+        return not any(isinstance(error, Denied) for error in self.read_errors)
 
     def on_screen_resume(self) -> None:
         """Read the tokens that were not read yet; a PIN may have been typed meanwhile."""
@@ -114,6 +113,11 @@ class TokensScreen(OverallScreen):
             if not is_known:
                 self._read(token)
         self.show()
+
+    @property
+    def read_errors(self) -> Sequence[HsmctlError]:
+        """Why tokens could not be read."""
+        return self._facts.errors
 
     def reload(self) -> None:
         """Read all tokens again."""

@@ -10,11 +10,12 @@ from itertools import groupby, islice
 from typing import ClassVar
 
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.frame.data_screen import Description, screen_of_problem
+from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
@@ -45,6 +46,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, approvers_level, largest
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, Trouble
+from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.timeline import EventSource, Timeline
 
 SOON = timedelta(minutes=2)
@@ -239,7 +241,10 @@ class UserScreen(ClusterBaseScreen):
         """What that file asks approval for."""
         self._quorum = Detail()
         self._activity = Detail()
-        self.users: Table[HsmUser] = Table(_COLUMNS, lambda user: (user.name, user.role), id="users")
+        name: TableColumn[HsmUser] = TableColumn(
+            heading=("USER",), text=lambda user: user.name, draw=self._name_cell, width=16, grows=True
+        )
+        self.users: Table[HsmUser] = Table((name, *_COLUMNS), lambda user: (user.name, user.role), id="users")
         self.users.lists_targets = True
         self.own = OwnData(self, "the users with cloudhsm-cli", self._ask, show=self._listed, judge=self._verdict)
         super().__init__(session, cluster, self.users)
@@ -261,11 +266,10 @@ class UserScreen(ClusterBaseScreen):
     def selected_fix(self) -> Fix:
         """The step that is due for the selected user, or else for the worst problem with users."""
         user = self.users.current
+        if user and (problem := self._problem_of(user)):
+            return problem.next_step
         if user is None or user.healthy:
             return super().selected_fix
-        for problem in self.cluster_problems():
-            if problem.about == user.name and screen_of_problem(problem) == self.noun:
-                return problem.next_step
         return Fix(command=user.troubles[0].repair(user.name))  # its problem could not be stored
 
     @property
@@ -280,6 +284,19 @@ class UserScreen(ClusterBaseScreen):
         yield from (self.verdict, self.list_panel)
         yield Area(self.detail_panel, Panel("Quorum", self._quorum, id="quorum"), id="below")
         yield Panel("Logins and changes of users, last 24 h (UTC)", self._activity, note="audit log", id="activity")
+
+    def show(self) -> None:
+        """Give the users the signs of their problems."""
+        self.users.redraw()
+
+    def _problem_of(self, user: HsmUser) -> Problem | None:
+        return next((problem for problem in self.subject_problems() if problem.about == user.name), None)
+
+    def _name_cell(self, user: HsmUser) -> Spans:
+        mark = user.mark
+        if user.healthy and (problem := self._problem_of(user)):
+            mark = problem.mark
+        return sign(mark), (f" {user.name}", TextRole.PLAIN)
 
     def update_header(self) -> None:
         """Update the progress of changes and the countdown of open approvals."""
@@ -344,7 +361,7 @@ class UserScreen(ClusterBaseScreen):
     def _verdict(self, listing: UserListing, width: int) -> list[Spans]:
         if listing.epoch != self.session.epoch:
             return verdict_lines(Mark.PENDING, "reading", "Reading the users again after a change", width)
-        return _verdict(listing, width)
+        return _verdict(listing, self.subject_problems(), width)
 
     def _listed(self, _: UserListing) -> None:
         if self.has_class("-tall"):
@@ -390,7 +407,7 @@ class UserScreen(ClusterBaseScreen):
             yield from quorum_lines(listing.quorum)
 
 
-def _verdict(listing: UserListing, width: int) -> list[Spans]:
+def _verdict(listing: UserListing, problems: Sequence[Problem], width: int) -> list[Spans]:
     users = listing.users
     troubled_users = [user for user in users.users if not user.healthy]
     source = f"Reported by {users.host} for {connected_hsms(users.connected, users.active)}"
@@ -402,6 +419,7 @@ def _verdict(listing: UserListing, width: int) -> list[Spans]:
         verdict = mark, "incomplete", "The users agree on the connected HSMs"
     else:
         verdict = mark, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
+    verdict = worse_verdict(verdict, problems)
     if width >= 116:
         return verdict_lines(*verdict, width, source)
     return [*verdict_lines(*verdict, width), ((f" {source}", TextRole.MUTED),)]
@@ -457,13 +475,6 @@ def _status(user: HsmUser) -> str:
 
 
 _COLUMNS: tuple[TableColumn[HsmUser], ...] = (
-    TableColumn(
-        heading=("USER",),
-        text=lambda user: user.name,
-        draw=lambda user: (sign(user.mark), (f" {user.name}", TextRole.PLAIN)),
-        width=16,
-        grows=True,
-    ),
     TableColumn(heading=("ROLE",), text=lambda user: user.role.partition("(")[0], width=12, grows=True),
     TableColumn(heading=("MFA",), text=lambda user: user.mfa or "off", width=7, grows=True),
     TableColumn(heading=("QUORUM",), text=lambda user: user.quorum or "–", width=8, grows=True, from_width=94),

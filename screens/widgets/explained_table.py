@@ -15,7 +15,7 @@ Item = TypeVar("Item")
 
 
 class ExplainedTable(Table[Item]):
-    """`explain` returns the lines below an item, for a width. If the selected one is gone, the first is explained."""
+    """`explain` returns the lines below an item, for a width."""
 
     def __init__(
         self, identity: Callable[[Item], Hashable], explain: Callable[[Item, int], Sequence[Spans]], *, id: str
@@ -40,8 +40,6 @@ class ExplainedTable(Table[Item]):
 
     def _measure(self) -> None:
         self._explanation = ()
-        if self.is_selection_gone:
-            self.set_reactive(Table.cursor, 0)
         if self.cursor < len(self._shown):
             self._explanation = self._explain(self._shown[self.cursor], self.size.width - self.scrollbar_size_vertical)
         self.virtual_size = Size(self.size.width, self._line_count or len(self._empty_lines))

@@ -9,7 +9,7 @@ from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
-from hsmctl.sync.rules.repair_list import Repair
+from hsmctl.sync.rules.repair_list import FinishedRepair, Repair
 
 RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
 
@@ -44,6 +44,21 @@ def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
     return [line for block in blocks for line in block]
 
 
+def finished_repair_lines(repair: FinishedRepair, room: Size) -> list[Spans]:
+    """Show the rows where they were, and below them what was repaired."""
+    rows = [_past_row(f" {number}  {row.title}", is_done=row.is_done) for number, row in enumerate(repair.rows, 1)]
+    ending = list(wrap_spans((SPACE, sign(Mark.REPORTED), (f" {repair.says}", TextRole.STRONG)), room.width))
+    if rows and room.height > len(rows) + len(ending):
+        return [*rows, (), *ending]
+    return ending
+
+
+def _past_row(text: str, *, is_done: bool) -> Spans:
+    if is_done:
+        return SPACE, sign(Mark.REPORTED), (text, TextRole.PLAIN)
+    return SPACE, (f"–{text}", TextRole.MUTED)
+
+
 def _row(repair: Repair, position: int, width: int) -> Spans:
     title, is_done = repair.rows[position]
     text = f" {position + 1}  {title}" if repair.progress else f" {title}"
@@ -54,7 +69,6 @@ def _row(repair: Repair, position: int, width: int) -> Spans:
         elif repair.due.command and repair.due.title in ("", title):
             right = ((" f ", TextRole.KEYCAP),)
         return apart((SPACE, ("●", TextRole.HEADING), (text, TextRole.STRONG)), right, width)
-    if is_done:
-        return SPACE, sign(Mark.REPORTED), (text, TextRole.PLAIN)
-    bullet = "–" if position < repair.current else "○"
-    return SPACE, (f"{bullet}{text}", TextRole.MUTED)
+    if is_done or position < repair.current:
+        return _past_row(text, is_done=is_done)
+    return SPACE, (f"○{text}", TextRole.MUTED)

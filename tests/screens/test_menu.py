@@ -73,13 +73,13 @@ def test_no_label_spells_an_abbreviation_as_a_word():
     assert not [word for word in words if word.upper() in ("CA", "CSR", "HSM", "KMS", "MAC") and not word.isupper()]
 
 
-async def test_a_list_says_when_its_selected_row_is_gone():
+async def test_no_hsm_takes_the_place_of_the_selected_one():
     world = World()
     async with opened(world) as stage:
         await stage.press("2")
         cluster = world.plane.held[CLUSTER]
         world.plane.held[CLUSTER] = replace(cluster, hsms=cluster.hsms[1:])
         await stage.press("r")
-        await stage.sees("the selected row is gone")
+        await stage.sees("↑↓ select a row")
         await stage.press("down")
-        await stage.misses("the selected row is gone")
+        await stage.misses("↑↓ select a row")

@@ -67,14 +67,16 @@ async def test_a_recorded_check_that_passed_is_not_called_not_checked():
             await stage.sees("? CHECKED EARLIER", "The last sync check passed at")
 
 
-async def test_a_healthy_hsm_is_told_apart_from_the_problem_below_it():
+async def test_f_on_a_healthy_hsm_opens_the_step_of_the_worst_problem():
     world = healthy()
     FAULTS["hsm-degraded"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
         await stage.sees("Step 1 of 3")
         await stage.press("left", "left")
-        await stage.sees(f"does not name {HSMS[0]}")
-        assert "Step 1 of 3" not in stage.text
+        assert stage.app.screen.hsm_id == HSMS[0]
+        stage.app.session.arming.arm()
+        await stage.pilot.press("f")
+        await stage.sees("What happens", world.plane.held[CLUSTER].hsms[1].zone)
 
 
 async def test_when_aws_stops_answering_the_verdict_is_unknown():
@@ -98,7 +100,7 @@ async def test_one_sick_hsm_of_32_is_named_and_any_can_be_selected_at_every_size
         await stage.press("left")
         neighbour = stage.app.screen.hsm_id
         assert neighbour not in ("", sick)
-        assert stage.app.screen.problem is None
+        assert stage.app.screen.problem.hsms == (sick,)
         await stage.sees(neighbour)
         await stage.press("enter")
         await stage.shows("hsm")
@@ -138,7 +140,7 @@ async def click(stage, text):
     await stage.pilot.click(offset=(line.index(text), y))
 
 
-async def test_the_cursor_stays_on_its_problem_and_f_never_fixes_one_that_was_not_selected(tmp_path):
+async def test_the_cursor_stays_on_its_problem_until_that_is_solved(tmp_path):
     world = healthy()
     FAULTS["net-acl"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
@@ -153,10 +155,9 @@ async def test_the_cursor_stays_on_its_problem_and_f_never_fixes_one_that_was_no
         assert "Show the blocked hop" in lines[lines.index(stage.line("app1 cannot reach ")) + 2]
 
         screen._problems_panel.show([problem for problem in screen.cluster_problems() if problem.identity != blocked])
-        await stage.sees("The problem that was selected is gone")
-        await stage.press("f")
         await stage.sees(" f  Block deletions")
-        assert stage.app.screen is screen
+        await stage.pilot.press("f")
+        await stage.sees("on hold")
         assert not stage.app.session.fleet.holds
 
 
@@ -170,8 +171,7 @@ async def test_tiles_show_their_problems_and_keep_the_selection_when_another_arr
         FAULTS["key-missing"](world)
         await stage.press("c")
         await stage.sees("Problems (2)")
-        assert (screen.hsm_id, screen.problem) == (HSMS[0], None)
-        assert "Show the blocked hop" not in stage.text
+        assert screen.hsm_id == HSMS[0]
         await stage.press("right", "right")
         await stage.sees(" f  Show the blocked hop")
         await stage.press("down", "down", "down")

@@ -159,7 +159,7 @@ async def test_f_fixes_no_key_while_another_is_marked():
 
 
 @pytest.mark.parametrize("is_new", [False, True])
-async def test_plus_adds_an_hsm_and_selects_it(tmp_path, is_new):
+async def test_plus_adds_an_hsm_and_the_cursor_stays(tmp_path, is_new):
     world = World()
     if is_new:
         world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.UNINITIALIZED, hsms=())
@@ -171,7 +171,9 @@ async def test_plus_adds_an_hsm_and_selects_it(tmp_path, is_new):
         await stage.pilot.press("ctrl+j")
         await stage.sees("What happens")
         await stage.press("ctrl+j")
-        await stage.until(lambda: stage.app.current_screen.table.current_identity not in (None, *HSMS), "the new HSM")
+        table = stage.app.current_screen.table
+        await stage.until(lambda: any(hsm.hsm_id not in HSMS for hsm in table.rows.items), "the new HSM")
+        assert (table.current_identity in HSMS) is not is_new
 
 
 async def test_the_list_of_clusters_explains_the_problem_that_f_is_about():
@@ -185,7 +187,7 @@ async def test_the_list_of_clusters_explains_the_problem_that_f_is_about():
         screen.clusters.select(empty.cluster_id)
         await stage.until(lambda: problems.current.cluster.name == "c", "the problem of the selected cluster")
         screen.clusters.select(CLUSTER)
-        await stage.sees("f  Select")
-        await stage.press("f")
-        assert stage.app.screen is screen
+        await stage.until(lambda: problems.current.cluster.name == "b", "the worst problem")
+        await stage.pilot.press("f")
+        await stage.sees("Allow changes")
         assert screen.cluster.name == "b"

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from datetime import datetime
 from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import Command
-from hsmctl.base.text_format import brief
+from hsmctl.base.text_format import age, brief
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.state.rules.open_problems import Standing
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -46,8 +47,8 @@ class RepairRow(NamedTuple):
 class Repair:
     """The rows of a repair, and what can be done now."""
 
-    title: str = ""
-    """Empty unless it replaces an HSM."""
+    subject: str = ""
+    """The key or HSM that is repaired; empty unless an HSM is replaced for that."""
     rows: tuple[RepairRow, ...]
     current: int
     """The position of the row whose turn it is."""
@@ -55,6 +56,15 @@ class Repair:
     """It has the title of that row, unless something else must happen first or instead."""
     alternatives: tuple[NextStep, ...] = ()
     is_running: bool = False
+    faulty_ids: tuple[str, ...] = ()
+    """The HSMs that it replaces, once they are known."""
+    began: datetime | None = None
+    """When its first step was taken, according to the journal."""
+
+    @property
+    def title(self) -> str:
+        """The title of the list; empty unless it replaces an HSM."""
+        return f"Repair of {self.subject}" if self.subject else ""
 
     @property
     def progress(self) -> str:
@@ -68,9 +78,45 @@ class Repair:
         """Whether the HSM is replaced, and only the check of the result is left."""
         return bool(self.title) and self.current == _CHECK
 
+    def is_hsm_removed(self, situation: Situation) -> bool:
+        """Whether the faulty HSMs are known, and no longer in the cluster."""
+        present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms if hsm.state is not HsmState.DELETED}
+        return bool(self.faulty_ids) and present_ids.isdisjoint(self.faulty_ids)
+
     def is_done_by(self, *verbs: str) -> bool:
         """Whether the command of the step that is due begins with one of these."""
         return _verb(self.due).startswith(verbs)
+
+
+class FinishedRepair(NamedTuple):
+    """The rows of a repair whose problem is solved, and the sentence that ends it."""
+
+    title: str
+    rows: tuple[RepairRow, ...]
+    says: str
+
+
+def finish_repair(repair: Repair, situation: Situation, began: datetime, now: datetime) -> FinishedRepair | None:
+    """Return the end of a repair whose problem is no longer listed; None unless it is shown to be solved."""
+    is_removed = repair.is_hsm_removed(situation)
+    if len(repair.rows) <= _CHECK:  # that of a failed HSM, which ends with its removal
+        if not (is_removed and repair.rows[0].is_done):
+            return None
+        last_steps = {len(repair.rows) - 1: True}
+        result = "a new HSM has taken its place"
+    else:
+        check = situation.last_check
+        if not (check and check.passed and check.key_count and check.at >= began):
+            return None
+        is_released = repair.rows[_HOLD].is_done and situation.hold is None
+        last_steps = {_VERIFY: repair.rows[_ADD].is_done, _RELEASE: is_released, _REMOVE: is_removed, _CHECK: True}
+        result = "the sync check passed"
+        if is_removed:
+            result += f" after the removal of {some_hsms(repair.faulty_ids)}"
+    rows = tuple(
+        RepairRow(row.title, last_steps.get(position, row.is_done)) for position, row in enumerate(repair.rows)
+    )
+    return FinishedRepair(repair.title, rows, f"Repaired {repair.subject} in {age(now, began)}: {result}.")
 
 
 def listed_steps(steps: Sequence[NextStep]) -> Repair | None:
@@ -121,7 +167,9 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
         RepairRow(f"Remove {hsm.hsm_id}", is_done=False),
     )
     is_running = is_leaving or (current == 0 and _is_adding(situation) and repair.is_done_by("hsm wait"))
-    return replace(repair, title=f"Repair of {hsm.hsm_id}", rows=rows, current=current, is_running=is_running)
+    ordered_at = [purchase.began for purchase in situation.actions.purchases if purchase.hsm_id in bought_ids]
+    repair = replace(repair, subject=hsm.hsm_id, faulty_ids=(hsm.hsm_id,), began=min(ordered_at, default=None))
+    return replace(repair, rows=rows, current=current, is_running=is_running)
 
 
 class _MissingKeyRows:
@@ -163,7 +211,13 @@ class _MissingKeyRows:
             due = replace(due, title=rows[current].title)
         name = "the key counts" if self._finding.name == KEY_METRIC else brief(self._finding.name)
         is_running = steps.is_done_by("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
-        return replace(steps, title=f"Repair of {name}", rows=rows, current=current, due=due, is_running=is_running)
+        steps = replace(steps, subject=name, faulty_ids=self._faulty_ids, began=self._first_step_time())
+        return replace(steps, rows=rows, current=current, due=due, is_running=is_running)
+
+    def _first_step_time(self) -> datetime | None:
+        actions = self._situation.actions
+        times = (actions.held_at, *(purchase.began for purchase in actions.purchases))
+        return min((time for time in times if time and time >= self._since), default=None)
 
     def _current(self) -> int:
         steps = self._steps

@@ -7,9 +7,8 @@ from typing import ClassVar
 
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
-from hsmctl.screens.frame.problem_panel import sentence
 from hsmctl.screens.state.cluster_problems import hsm_problem, problems_of, worst_hsms_first
-from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, problem_word
+from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, problem_verdict, problem_word
 from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization, report_command
 from hsmctl.screens.state.command_list import (
     ADD,
@@ -36,11 +35,13 @@ from hsmctl.screens.widgets.detail import Detail, heading
 from hsmctl.screens.widgets.facts import (
     cluster_facts,
     cluster_title,
+    problem_lines,
     section,
 )
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.measure_panel import MeasurePanel
 from hsmctl.screens.widgets.panel import Area, Panel
+from hsmctl.screens.widgets.repair_text import finished_repair_lines
 from hsmctl.screens.widgets.table import Table
 from textual.app import ComposeResult
 from textual.geometry import Size
@@ -79,6 +80,7 @@ class ClusterScreen(ClusterBaseScreen):
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *REPAIRS, *FORMS, CAPACITY)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, ADD, REPLACE, REMOVE, FILTER)
+    shows_repairs = True
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
         self._figures: dict[str, HsmFigures] = {}
@@ -162,11 +164,12 @@ class ClusterScreen(ClusterBaseScreen):
         worst = next((problem for problem in problems if screen_of(problem) in ("hsm", "cluster")), None)
         troubled = [figures.mark for figures in self._figures.values() if rank(figures.mark) < rank(Mark.PENDING)]
         if worst:
-            return verdict_lines(worst.mark, problem_word(worst), sentence(worst.says), room.width)
+            return verdict_lines(*problem_verdict(worst), room.width)
         if troubled:
-            says = f"{count}, {len(troubled)} with problems"
-            return verdict_lines(min(troubled, key=rank), "problems", says, room.width)
-        if mark is None or not cluster.hsms:
+            says = f"Problems on {len(troubled)} of {counted(len(cluster.hsms), 'HSM')}"
+            word = problem_word(problems[0]) if problems else "unknown"
+            return verdict_lines(min(troubled, key=rank), word, says, room.width)
+        if mark is None or not cluster.hsms or self.fleet.unread_because:
             return verdict_lines(*cluster_verdict(cluster, self.fleet), room.width)
         zones = counted(len({hsm.zone for hsm in cluster.hsms}), "AZ")
         word = "checking" if mark is Mark.PENDING else "active"
@@ -177,8 +180,12 @@ class ClusterScreen(ClusterBaseScreen):
         cluster = self.cluster
         hsm = self.hsms.current
         lines = list(change_lines(self.session.fleet.runs, cluster))
+        if repair := self.finished_repair:
+            lines += [*finished_repair_lines(repair, room), ()]
         if hsm:
             lines += hsm_description(cluster, hsm, self.fleet, room.width)
+        elif cluster.hsms:  # the selected one was removed, and its repair may go on
+            lines += problem_lines(self.cluster_problems()[:1], room.width)
         return lines
 
     def _cluster_lines(self, room: Size) -> list[Spans]:

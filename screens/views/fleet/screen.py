@@ -31,7 +31,7 @@ from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 from hsmctl.screens.views.fleet import empty as fleet_empty
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, fact_lines
-from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap
+from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.panel import Panel, Split
 from hsmctl.screens.widgets.table import Table
 from textual import on
@@ -226,19 +226,15 @@ class FleetScreen(OverallScreen):
             self.hsmctl_app.go("overview", self.cluster)
 
     async def action_fix(self) -> None:
-        """Open the fix of the problem that is explained; if that is not selected, only select it."""
-        problems = self._problems_panel.table
-        if self._on_problems and problems.is_selection_gone and problems.rows.items:
-            problems.action_move(1)
-        elif self.problem or self.selected_fix or problems.current is None:
-            await super().action_fix()
-        elif not (problems.current.cluster and self.clusters.select(problems.current.cluster.cluster_id)):
-            problems.focus()
+        """Open the step of the problem that is explained, and select its cluster first."""
+        explained = self._problems_panel.table.current
+        if explained and explained.cluster and not self._on_problems:
+            self.clusters.select(explained.cluster.cluster_id)
+        await super().action_fix()
 
     def _problem_keys(self, problem: Problem, width: int) -> Spans:
-        if self.problem or self.selected_fix:
-            return problem_keys(problem, width)
-        return ("   ", TextRole.PLAIN), *keycap("f", "Select")
+        """Offer enter only if it leads to the problem's cluster."""
+        return problem_keys(problem, width, opens=self.problem is not None)
 
     @on(Table.Moved)
     def _explain_problem(self) -> None:

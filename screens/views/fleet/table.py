@@ -6,11 +6,12 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import cast
 
-from hsmctl.screens.state.cluster_problems import causes_of, cluster_mark, problems_of
+from hsmctl.screens.state.cluster_problems import causes_of, check_mark, cluster_mark, problems_of
 from hsmctl.screens.state.cluster_verdict import Verdict, checked_earlier, problem_word
 from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.problem_screens import is_subject_of
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
 from hsmctl.screens.state.sync_check import SyncCheck
@@ -20,7 +21,7 @@ from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted, some
 from hsmctl.state.rules.observation import Topic
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
@@ -88,12 +89,14 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         if not cluster.state.in_service:
             return (("–", TextRole.MUTED),)
         own_check = check(cluster)
-        if not (own_check.at or own_check.running or own_check.error):
+        is_unchecked = not (own_check.at or own_check.running or own_check.error)
+        if is_unchecked or check_mark(own_check).tone is Tone.GOOD:
             for problem in problems_of(cluster, sessions.fleet):
-                if problem.details:
-                    return sign(problem.mark), (" unresolved", TextRole.PLAIN)
-            if sessions.fleet.is_checked(cluster):
-                return sign(Mark.REPORTED), (" no differences", TextRole.PLAIN)
+                if is_subject_of("sync", problem):
+                    word = "unresolved" if problem.mark is Mark.BAD else problem_word(problem)
+                    return sign(problem.mark), (f" {word}", TextRole.PLAIN)
+        if is_unchecked and sessions.fleet.is_checked(cluster):
+            return sign(Mark.REPORTED), (" no differences", TextRole.PLAIN)
         return result_cell(own_check, now())
 
     return (

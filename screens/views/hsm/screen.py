@@ -12,7 +12,7 @@ from hsmctl.screens.frame.data_screen import Description, Location
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of, problems_of_hsm
-from hsmctl.screens.state.cluster_verdict import problem_word
+from hsmctl.screens.state.cluster_verdict import cluster_verdict, problem_word
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import (
     CHECK,
@@ -34,10 +34,11 @@ from hsmctl.screens.views.hsm.details import client_lines, health_lines, hsm_des
 from hsmctl.screens.views.timeline.screen import EVENT_COLUMNS, TimelineRow, event_details, parse_time
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, note_lines
-from hsmctl.screens.widgets.facts import hsm_facts, section
+from hsmctl.screens.widgets.facts import hsm_facts, problem_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.measure_panel import MeasurePanel
 from hsmctl.screens.widgets.panel import Area, Panel, Split
+from hsmctl.screens.widgets.repair_text import finished_repair_lines
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import TextWindow
 from textual import work
@@ -288,6 +289,8 @@ class HsmScreen(ClusterBaseScreen):
         elif blocked_paths:
             clients = ", ".join(path.client for path in blocked_paths)
             verdict = blocked_paths[0].mark, "blocked", f"{clients} cannot reach this HSM. Press 5 to see why."
+        elif self.fleet.unread_because:
+            verdict = cluster_verdict(cluster, self.fleet)
         elif mark.tone is Tone.GOOD:
             verdict = mark, "active", "No problems found on this HSM"
         else:
@@ -318,8 +321,10 @@ class HsmScreen(ClusterBaseScreen):
         self.set_class(len(shown_plots) > 1, "-two-plots")
 
     def _detail(self, room: Size) -> list[Spans]:
-        if self.hsm is None:
-            return []
+        if self.hsm is None and (repair := self.finished_repair):
+            return finished_repair_lines(repair, room)
+        if self.hsm is None:  # its repair may go on
+            return problem_lines(self.cluster_problems()[:1], room.width)
         facts = [fact for fact in hsm_facts(self.hsm) if fact[0] not in ("ID", "state", "type", "zone")]
         facts += [("VPC", self.cluster.vpc_id), ("security group", self.cluster.security_group)]
         lines = list(hsm_findings(self.cluster, self._hsm_id, self.fleet, room.width))

@@ -58,7 +58,7 @@ def key_lines(row: KeyRow, width: int, *, checked: str, no_report: str) -> list[
         source = "Press c to check now"
     lines: list[Spans] = []
     if sync.differs:
-        lines += finding_lines(sync.mark, sync.says, f"{source}. Do not delete any copy.", width, fix="Open Sync")
+        lines += finding_lines(sync.mark, sync.says, f"{source}. Do not delete any copy.", width, fix="Next step")
     for index, violation in enumerate(row.violations):
         fix, _ = lint_fix(violation)
         says = f"{capital(violation.rule.why)}."

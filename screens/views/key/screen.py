@@ -14,6 +14,7 @@ from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
 from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
@@ -55,6 +56,7 @@ from hsmctl.key.rules.key_conditions import (
     unknown_conditions,
     unreported_attributes,
 )
+from hsmctl.status.rules.problem import Problem
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Key, text
@@ -285,9 +287,11 @@ class KeyScreen(ClusterOrTokenScreen):
         self._rows = KeyRows()
         self._joined: tuple[object, object] = None, None
         """The results of the check that the rows show."""
+        self._joined_problems: Sequence[Problem] = ()
+        self._gaps_at_report: set[Hashable] = set()
         self._reports: CliListing | HsmctlError | None = None
         self._reported_in: int | None = None
-        """The epoch in which cloudhsm-cli was asked. It is slow, so only a change or `r` asks it again."""
+        """The epoch in which cloudhsm-cli was asked. It is slow, so only a change, an alarm or `r` asks it again."""
         self.keys_table: Table[KeyRow] = Table(_COLUMNS, _row_id, id="keys")
         self.keys_table.lists_targets = True
         self.keys_table.rows.properties = RowProperties(PROPERTIES, _meeting)
@@ -308,6 +312,13 @@ class KeyScreen(ClusterOrTokenScreen):
         if self.keys_table.rows.items:
             return self.main_commands
         return GENERATE, IMPORT
+
+    @property
+    def problem(self) -> Problem | None:
+        """The problem that names the selected key."""
+        row = self.keys_table.current
+        names = [str(half.identity) for half in row.halves] if row else []
+        return next((problem for problem in self.subject_problems() if problem.about in names), None)
 
     @property
     def selected_id(self) -> str | None:
@@ -344,10 +355,16 @@ class KeyScreen(ClusterOrTokenScreen):
         return ""
 
     def show(self) -> None:
-        """Show what a new check has found."""
-        check = self.check
-        if not check.running and (check.judgement is not self._joined[0] or check.coverage is not self._joined[1]):
+        """Show what a new check has found, and the keys that problems name."""
+        check = self.check.current
+        has_new_result = check.judgement is not self._joined[0] or check.coverage is not self._joined[1]
+        if not check.running and (has_new_result or self.subject_problems() != self._joined_problems):
             self._join()
+
+    def _gaps(self) -> set[Hashable]:
+        """Return the alarms that name no key, such as differing counts. Only a later listing can show which it is."""
+        alarms = (problem for problem in self.subject_problems() if problem.mark is Mark.BAD)
+        return {problem.identity for problem in alarms if problem.details and not problem.details.references}
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the marked rows, and the rows by kind."""
@@ -442,9 +459,11 @@ class KeyScreen(ClusterOrTokenScreen):
             self.warn(f"{row.key.identity} allows no use; if it was disabled, press . for Enable")
 
     async def action_fix(self) -> None:
-        """Open the fix of the selected key. A key that differs is never changed from here."""
+        """Open the step for the selected key, or for the worst problem. One that differs gets no fix of a rule."""
         row = self.keys_table.current
-        if row and row.sync.differs:
+        if self.problem:
+            await super().action_fix()
+        elif row and row.sync.differs:
             self.action_go(SYNC.name)
         elif row and row.violations and self.chosen != (row,):
             self.warn(f"f fixes only {row.key.identity}; unmark the other keys first")
@@ -553,7 +572,8 @@ class KeyScreen(ClusterOrTokenScreen):
         self._entitle(listing)
         self.session.opened_tokens.add(listing.replica.name)
         self._join()
-        if self._reported_in != self.session.epoch and listing.replica.cluster_id:
+        is_outdated = self._reported_in != self.session.epoch or not self._gaps() <= self._gaps_at_report
+        if is_outdated and listing.replica.cluster_id:
             self._reported_in = self.session.epoch
             self._read_reports(listing)
 
@@ -571,6 +591,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @work(group="reports", exclusive=True)
     async def _read_reports(self, listing: Listing) -> None:
+        gaps = self._gaps()
         try:
             ask = partial(read_reports, self.session.connection, listing)
             self._reports = await call(ask, seconds=REPORT_SECONDS + 10.0)
@@ -579,16 +600,20 @@ class KeyScreen(ClusterOrTokenScreen):
         else:
             if failures := self._reports.listing.scope.failures:
                 self.warn(f"not all keys were listed: {'; '.join(failures)}")
+        self._gaps_at_report = gaps
         self._join()
 
     @work(group="rows", exclusive=True)
     async def _join(self) -> None:
         if self.own.value is None:
             return
-        check = self.check
+        check = self.check.current
         reports = None if isinstance(self._reports, HsmctlError) else self._reports
+        if reports and not self._gaps() <= self._gaps_at_report:
+            reports = reports._replace(connected=0)  # it still names the owners, but speaks for no HSM
         self._joined = check.judgement, check.coverage
-        problems = self.cluster_problems()
+        problems = self.subject_problems()
+        self._joined_problems = problems
         join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports, problems)
         try:
             self._rows = await call(join, seconds=_LISTING_SECONDS)
@@ -603,6 +628,16 @@ class KeyScreen(ClusterOrTokenScreen):
             self.session.listed_keys[self.cluster.cluster_id] = self._scope(self.own.value).listed_keys
         self.verdict.update()
         self.update_header()
+        self._repeat_contradicted_check(reports)
+
+    def _repeat_contradicted_check(self, reports: CliListing | None) -> None:
+        """Check again if a newer listing shows a difference that no problem names, so that all tabs show it."""
+        check = self.check
+        if not (self.cluster and reports and reports.at and check.ended) or check.login_refused:
+            return
+        is_named = any(problem.details and problem.details.references for problem in self.subject_problems())
+        if reports.at > check.ended and not is_named and any(row.sync.is_uneven for row in self._rows.rows):
+            self.hsmctl_app.check(self.cluster)
 
     def _scope(self, listing: Listing) -> KeyScope:
         """The rows also have the keys that a check has found, but that the listed HSM lacks."""
@@ -644,6 +679,7 @@ class KeyScreen(ClusterOrTokenScreen):
             verdict = Mark.PENDING, "reading", "Reading the keys"
         else:
             verdict = Mark.UNPROVEN, "empty", "No keys"
+        verdict = worse_verdict(verdict, self.subject_problems())
         tally = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
         scope = (SPACE, (self._scope(listing).line, TextRole.MUTED))
         return [*verdict_lines(*verdict, width), apart(scope, tally, width) if tally else scope]

@@ -12,6 +12,7 @@ from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_action
 from hsmctl.screens.state.background_threads import stream
+from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CLIENT, CLIENTS, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
 from hsmctl.screens.state.context_session import ContextSession
@@ -316,6 +317,11 @@ class NetScreen(ClusterBaseScreen):
         """Read the network again."""
         self.read()
 
+    @property
+    def read_errors(self) -> Sequence[HsmctlError]:
+        """Why the network could not be read."""
+        return (self._error,) if self._error else ()
+
     def reload(self) -> None:
         """Read the network again."""
         self.read()
@@ -357,7 +363,7 @@ class NetScreen(ClusterBaseScreen):
         elif self._at is None and self._activity:
             self.notify("The network is still being read")
         else:
-            self.notify("Nothing to fix on this path")
+            await super().action_fix()
 
     def action_client(self, word: str = "") -> None:
         """Add a client."""
@@ -491,7 +497,8 @@ class NetScreen(ClusterBaseScreen):
             shown_note = f"{self._activity}…"
         else:
             shown_note = note
-        return [*verdict_lines(*self._verdict, room.width, shown_note), *summary]
+        verdict = worse_verdict(self._verdict, self.subject_problems())
+        return [*verdict_lines(*verdict, room.width, shown_note), *summary]
 
     @on(Table.Moved)
     def _show_path(self) -> None:

@@ -51,6 +51,7 @@ from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, problem_l
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.measure_panel import MeasurePanel
 from hsmctl.screens.widgets.panel import Area, Panel
+from hsmctl.screens.widgets.repair_text import finished_repair_lines
 from hsmctl.screens.widgets.table import Table
 from textual import on, work
 from textual.app import ComposeResult
@@ -82,11 +83,13 @@ class OverviewScreen(ClusterBaseScreen):
     """The first tab. Keys act on what was selected last: an HSM, a problem or a client."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *REPAIRS, EVIDENCE)
+    shows_repairs = True
 
     def __init__(self, session: ContextSession, cluster: Cluster) -> None:
-        self._problems_panel = ProblemPanel(
-            session.connection.clock.now, of_several=False, keys=self._problem_keys, instead=self._why_unexplained
-        )
+        self._problems_panel = ProblemPanel(session.connection.clock.now, of_several=False, keys=self._problem_keys)
+        self._repair = Detail()
+        self._repair_panel = Panel("", self._repair, classes="fitted")
+        self._repair_panel.display = False
         self._zones = ZoneCards()
         self._capacity = Detail(id="capacity")
         self._capacity_panel = Panel("Capacity", self._capacity)
@@ -102,18 +105,15 @@ class OverviewScreen(ClusterBaseScreen):
 
     @property
     def problem(self) -> Problem | None:
-        """The problem whose explanation is shown, unless an HSM or client is selected that does not have it."""
-        problem = self._problems_panel.table.current
-        if problem and self._is_of_selection(problem):
-            return problem
-        return None
+        """The problem whose explanation is shown: that of the selected HSM or client, or else the worst."""
+        return self._problems_panel.table.current
 
     @property
     def selected_id(self) -> str:
         """The selected HSM or client, the HSM of the selected problem, or the cluster."""
         if name := self._selected_hsm or self._selected_client:
             return name
-        if self.problem and self.problem.hsms:
+        if self.problem and self.problem.hsms and self._is_of_selection(self.problem):
             return self.problem.hsms[0]
         return self.cluster.cluster_id
 
@@ -163,9 +163,9 @@ class OverviewScreen(ClusterBaseScreen):
 
     def body(self) -> ComposeResult:
         """Verdict, zones, problems, summaries, events and sessions."""
-        yield from (self.verdict, self._zones, self._problems_panel)
+        yield from (self.verdict, self._zones, self._problems_panel, self._repair_panel)
         with Area(id="summary", classes="row"):
-            yield Panel("Clients", self._clients, note="HSMs")
+            yield Panel("Clients", self._clients)
             yield Panel("Backups", self._backups)
             yield self._capacity_panel
         with _LastRow(classes="rest"):
@@ -178,7 +178,8 @@ class OverviewScreen(ClusterBaseScreen):
         self.reload()
 
     def on_resize(self) -> None:
-        """Choose between tiles and lines."""
+        """Choose between tiles and lines, and how much of a finished repair is shown."""
+        self._show_finished_repair()
         self._show_zones()
 
     def show(self) -> None:
@@ -188,9 +189,8 @@ class OverviewScreen(ClusterBaseScreen):
         now = self.session.connection.clock.now
         self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
         self._problems_panel.show(self.cluster_problems())
-        self._sessions.set_class(not self._problems_panel.display, "-calm")
-        if needs_initialization(self) and self.table.is_selection_gone:  # all that can be done is to finish it
-            self._select_problem()
+        self._show_finished_repair()
+        self._sessions.set_class(not (self._problems_panel.display or self._repair_panel.display), "-calm")
         if self.table.current and self.focused is None:
             self.set_focus(self._part or self.table)
         self._show_zones()
@@ -237,13 +237,10 @@ class OverviewScreen(ClusterBaseScreen):
             self.hsmctl_app.go("net", self.cluster, self._selected_client)
         elif self.problem:
             self.navigation.open_problem(self.problem)
-        elif not self._select_problem():
+        elif self.finished_repair:
+            self.action_go("sync")
+        else:
             self.action_go("cluster")
-
-    async def action_fix(self) -> None:
-        """Open the fix of the problem that is explained. If there is none, only show the one that is next."""
-        if self.problem or not self._select_problem():
-            await super().action_fix()
 
     async def action_shell(self, name: str = "") -> None:
         """Open a shell on the named or the selected client host."""
@@ -323,35 +320,35 @@ class OverviewScreen(ClusterBaseScreen):
 
     @on(ZoneCards.Moved)
     def _selection_moved(self) -> None:
-        """Explain the problem of the HSM or client that the user has selected."""
+        """Explain the problem of the HSM or client that the user has selected, or else the worst."""
         self._explained_client = self._selected_client
-        if self.problem is None and self._part is not self.table:
-            self._select_problem()
+        if self.problem and not self._is_of_selection(self.problem):
+            problems = self.table.rows.shown
+            self.table.select(next(filter(self._is_of_selection, problems), problems[0]).identity)
         self._problems_panel.table.explain_again()
         self.update_header()
 
-    def _select_problem(self) -> bool:
-        """Put the cursor on the worst problem of the selection, and return whether it has one."""
-        problem = next(filter(self._is_of_selection, self.table.rows.shown), None)
-        return problem is not None and self.table.select(problem.identity)
-
     def _problem_keys(self, problem: Problem, width: int) -> Spans:
         """Offer only keys that act on this problem."""
-        if not self._is_of_selection(problem):
-            return ()
         return problem_keys(problem, width, opens=not (self._selected_hsm or self._selected_client))
-
-    def _why_unexplained(self, problem: Problem) -> str:
-        """Say that it is not a problem of the selected HSM or client; empty if it is, or if none is selected."""
-        name = self._selected_hsm or self._selected_client
-        if name and not self._is_of_selection(problem):
-            return f"This problem does not name {name}, which is selected."
-        return ""
 
     @on(ScreenResume)
     def _explain_key_count(self) -> None:
         note = key_count_note(self._status, self.session.listed_keys.get(self.cluster.cluster_id))
         self._capacity_panel.note(note if self._is_roomy else "")  # a narrow panel shows no count
+
+    def _show_finished_repair(self) -> None:
+        """Show how a repair has ended; with its rows if problems and a small screen leave room for them."""
+        repair = self.finished_repair
+        self._repair_panel.display = repair is not None
+        if repair is None:
+            return
+        has_room = self.has_class("-tall") and not self._problems_panel.display
+        self._repair_panel.entitle(repair.title)
+        self._repair_panel.note("" if has_room else "Sync lists all steps")
+        if not has_room:
+            repair = repair._replace(rows=())
+        self._repair.draw(partial(finished_repair_lines, repair))
 
     def _show_zones(self) -> None:
         size = self.app.size
@@ -360,6 +357,8 @@ class OverviewScreen(ClusterBaseScreen):
         if problems := causes_of(self.cluster, self.fleet):
             most_problems = 6 if tall else 2
             other_panels_height += min(len(problems), most_problems) + 4
+        elif self.finished_repair:
+            other_panels_height += 8 if tall else 4
         room = Size(size.width, max(4, size.height - other_panels_height))
         self._zones.show(figures_by_zone(self.cluster, self.fleet), room)
 

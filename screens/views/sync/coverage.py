@@ -146,15 +146,12 @@ def _unseen(row: Compared, evidence: ClusterEvidence) -> Clue:
     return Clue("Not checked", why, "")
 
 
-def row_members(row: Compared, report: CoverageReport, most: int) -> Sequence[str]:
-    """Return the first of the things that a passed row stands for."""
+def row_members(row: Compared, report: CoverageReport) -> Sequence[str]:
+    """Return the users or settings that a passed row stands for; the Keys tab lists the keys."""
     evidence = report.evidence
-    if row.mark is not Mark.REPORTED or row.reference:
+    if row.mark is not Mark.REPORTED or row.kind is EvidenceKind.KEY:
         return ()
     with_problem = {name for problem in report.problems for name in (problem.references or (problem.name,))}
-    if row.kind is EvidenceKind.KEY:
-        keys = (evidence.keys or ())[: most + len(with_problem)]
-        return sorted({key.label or key.reference for key in keys if key.reference not in with_problem})
     if row.kind is EvidenceKind.USER:
         return [f"{user.name} ({user.role})" for user in evidence.users or () if user.name not in with_problem]
     if row.kind is EvidenceKind.ANCHOR:

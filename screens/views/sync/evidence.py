@@ -83,7 +83,7 @@ def name_lines(title: str, names: Sequence[str], room: Size) -> list[Spans]:
     rows = min(room.height - 2, -(-len(names) // count))
     cells: list[Spans] = [((f" {name}", TextRole.MUTED),) for name in names[: rows * count]]
     columns = [cells[start : start + rows] for start in range(0, len(cells), rows)]
-    note = "a lists all keys" if len(cells) < len(names) else ""
+    note = f"{len(cells):,} of {len(names):,}" if len(cells) < len(names) else ""
     return [(), heading(title, note), *in_columns(columns, width)]
 
 
@@ -101,17 +101,14 @@ def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:
     return [line for block in blocks for line in block]
 
 
-def _result(check: PastCheck) -> tuple[str, str]:
-    """All passed checks have the same result, whatever their counts."""
-    if check.passed:
-        return check.verdict, ""
-    return check.verdict, check.says
+def _result(check: PastCheck) -> str:
+    return "No differences" if check.passed else check.verdict.capitalize()
 
 
 def past_lines(past: Sequence[PastCheck], room: Size) -> Iterator[Spans]:
     """Show the earlier checks, newest first; those in a row with the same result share an entry."""
     runs = groupby(reversed(past), key=_result)
-    for _, (_, run) in zip(range(room.height), runs, strict=False):
+    for _, (word, run) in zip(range(room.height), runs, strict=False):
         newest, *older = run
         since = ""
         if older:
@@ -119,10 +116,6 @@ def past_lines(past: Sequence[PastCheck], room: Size) -> Iterator[Spans]:
         if older and room.width > 60:
             since += f" since {older[-1].at:%m-%d %H:%M}"
         mark = SyncVerdict(newest.verdict).mark
-        if newest.passed:
-            word = "No differences"
-        else:
-            word = newest.verdict.capitalize()
         yield (
             SPACE,
             sign(mark),

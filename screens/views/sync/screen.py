@@ -9,14 +9,13 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from itertools import islice
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
-from hsmctl.screens.state.cluster_verdict import checked_earlier
+from hsmctl.screens.state.cluster_verdict import checked_earlier, problem_verdict, worse_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, OPEN, RELEASE
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
@@ -36,7 +35,7 @@ from hsmctl.screens.widgets.detail import Detail, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.legend import with_legend
 from hsmctl.screens.widgets.panel import Area, Panel
-from hsmctl.screens.widgets.repair_text import repair_lines
+from hsmctl.screens.widgets.repair_text import finished_repair_lines, repair_lines
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tinted import TintedDetail
 from textual import on
@@ -47,6 +46,7 @@ from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Ok
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.marks import Mark
@@ -62,6 +62,7 @@ from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.repair_list import Repair, listed_steps, repair_of_finding
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison_findings import row_finding
+from hsmctl.sync.rules.request import EACH_HSM
 
 if TYPE_CHECKING:
     from hsmctl.cluster.rules.audit_log import AuditEntry
@@ -99,8 +100,6 @@ _CHECK_AGAIN = NextStep(
     due=True,
 )
 _KEEP = "Do not delete any copy of the key, and do not recreate it."
-_MOST_NAMES = 600
-"""More names than fit into the largest panel."""
 
 
 class SyncScreen(ClusterOrTokenScreen):
@@ -116,6 +115,7 @@ class SyncScreen(ClusterOrTokenScreen):
         *FORMS,
         *REPORTS,
     )
+    shows_repairs = True
 
     def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._unfolded = False
@@ -139,13 +139,24 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def check(self) -> SyncCheck:
-        """The last check; without its results if they are outdated, so that the open problems are shown."""
-        return super().check.current
+        """The last check; without its results where the open problems are shown instead.
+
+        That is so if they are outdated, and if a repair's step has read each HSM: its matrix would change the layout.
+        """
+        check = super().check.current
+        is_step = check.through_host and not (check.options and check.options.via == EACH_HSM)
+        if is_step and self._is_repairing and not (self._unfolded or self._searching):
+            return check.without_results
+        return check
+
+    @property
+    def _is_repairing(self) -> bool:
+        return any(problem.repair and problem.repair.title for problem in self.subject_problems())
 
     @property
     def data_time(self) -> datetime | None:
         """When the last complete reading ended."""
-        return self.check.at
+        return super().check.at
 
     @property
     def selected_id(self) -> str | None:
@@ -196,7 +207,7 @@ class SyncScreen(ClusterOrTokenScreen):
         if shown < total:
             return super().list_note(shown, total)
         if self.cluster and not check.replicas:
-            return "cloudhsm-cli" if check.coverage else "from an earlier check"
+            return "cloudhsm-cli" if check.coverage else "open problems"
         if check.through_host:
             return "each HSM through a client host (experimental)"
         if self.cluster and self.session.conveniences.hsms_are_tokens:
@@ -208,17 +219,16 @@ class SyncScreen(ClusterOrTokenScreen):
         check = self.check
         self.verdict.draw(self._verdict)
         is_repair = self.has_class("-repair")
-        made_from = (check.coverage or check.judgement or self._stored(), check.waiting_for, check.running, is_repair)
+        counts = self._count_report()
+        hsm_ids = [hsm.hsm_id for hsm in self.cluster.hsms] if self.cluster else []
+        findings = check.coverage or check.judgement or self._stored()
+        made_from = (findings, counts, hsm_ids, check.waiting_for, check.running, is_repair)
         if made_from != self._rows_made_from:
             self._rows_made_from = made_from
-            if check.coverage:
-                self._counts = check.coverage.hsms
-                self._logs = sync_coverage.key_logs(check.coverage)
-            else:
-                self._counts = ()
-                self._logs = {}
+            self._logs = sync_coverage.key_logs(check.coverage) if check.coverage else {}
+            self._counts = [hsm for hsm in counts.hsms if hsm.hsm_id in hsm_ids] if counts else ()
             self._fill()
-            if (self._checked_from or (is_repair and self.rows.is_selection_gone)) and not check.running:
+            if self.rows.is_selection_gone or (self._checked_from and not check.running):
                 self._select_result()
         counted_at = max((hsm.at for hsm in self._counts if hsm.at), default=None)
         note = ""
@@ -242,12 +252,18 @@ class SyncScreen(ClusterOrTokenScreen):
         if self.rows.is_selection_gone or (is_unmoved and self._finding(first=True) and not self._finding()):
             self.rows.action_move(-len(self.rows.rows.items))
 
+    @property
+    def read_errors(self) -> Sequence[HsmctlError]:
+        """Why the last check failed."""
+        return (self.check.error,) if self.check.error else ()
+
     def reload(self) -> None:
-        """Check again after a change, which may have been the repair. The lab and tokens are checked anyway."""
+        """Check again after a failure, or after a change that may have been the repair; the lab does that itself."""
         check = super().check
-        if not (check.at and (check.is_overtaken or self._finding(first=True))) or check.login_refused:
+        if self.cluster is None:
             return
-        if self.cluster and not self.session.conveniences.free_reads:
+        may_be_repaired = check.at and (check.is_overtaken or self._finding(first=True)) and not check.login_refused
+        if (check.error and check.may_be_repeated) or (may_be_repaired and not self.session.conveniences.free_reads):
             self.hsmctl_app.check(self.cluster)
 
     def form_values(self, form: Form) -> FieldValues | None:
@@ -305,7 +321,7 @@ class SyncScreen(ClusterOrTokenScreen):
         if row is None:
             return None
         if isinstance(row, Compared):
-            evidence = self._coverage_lines(row, room, names=0)
+            evidence = self._coverage_lines(row, room)
             hsms = self._hsm_lines(room)
         else:
             evidence = []
@@ -339,9 +355,10 @@ class SyncScreen(ClusterOrTokenScreen):
 
     async def action_evidence(self, name: str = "") -> None:
         """Save the last check for AWS Support; without a file name, ask for one and suggest one."""
-        report: CoverageReport | Report | None = self.check.coverage
-        if report is None and self.check.complete:
-            report = self.check.report
+        check = super().check.current
+        report: CoverageReport | Report | None = check.coverage
+        if report is None and check.complete:
+            report = check.report
         name = name.strip()
         if report is None or self.cluster is None:
             self.warn("There is no check to save yet. Press c to check.")
@@ -402,15 +419,17 @@ class SyncScreen(ClusterOrTokenScreen):
         nothing_checked = not (check.at or check.error or check.replicas)
         if nothing_checked and self.cluster is None and not check.running:
             return verdict_lines(mark, word, self._before_token_check(), room.width)
-        if nothing_checked and (finding := self._finding(first=True)):
-            mark = finding.severity.mark
-            word = "unresolved"
-            sentence = finding.sentence
+        problems = self.subject_problems()
+        if nothing_checked and problems:
+            mark, word, sentence = problem_verdict(problems[0])
+            if mark is Mark.BAD and not self._is_repairing:
+                word = "unresolved"
         elif nothing_checked and not check.running and self.cluster and (at := self.fleet.passed_at(self.cluster)):
             mark, word, sentence = checked_earlier(at)
             if self.fleet.is_checked(self.cluster):
                 mark = Mark.REPORTED
                 word = "passed"
+        mark, word, sentence = worse_verdict((mark, word, sentence), problems)
         if check.running:
             note = "checking…"
         elif check.at:
@@ -496,13 +515,17 @@ class SyncScreen(ClusterOrTokenScreen):
     def _explain(self) -> None:
         caution, repair = self._repair()
         self._evidence_panel.entitle(self._title())
-        self.set_class(not repair, "-quiet")
+        finished = None if repair else self.finished_repair
+        self.set_class(not (repair or finished), "-quiet")
         wants_keys = self._unfolded or self._searching or (self.check.replicas and not self.check.through_host)
-        self.set_class(bool(repair and repair.title and not wants_keys), "-repair")
+        self.set_class(bool(finished or (repair and repair.title)) and not wants_keys, "-repair")
         self._steps_panel.note(repair.progress if repair else "")
         if repair:
             self._steps_panel.entitle(repair.title or "Next steps")
             self._steps.draw(lambda room: repair_lines(repair, room, caution))
+        elif finished:
+            self._steps_panel.entitle(finished.title)
+            self._steps.draw(partial(finished_repair_lines, finished))
         else:
             self._steps_panel.entitle("Ways to check")
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
@@ -520,9 +543,15 @@ class SyncScreen(ClusterOrTokenScreen):
         )
         return [(line, says) for line, says, possible in ways if possible]
 
+    def _count_report(self) -> CoverageReport | None:
+        """Return the report with CloudWatch's counts: that of the check, or else that of the status."""
+        facts = self.fleet.facts(self.cluster)
+        if self.check.coverage is None and facts and isinstance(facts.coverage, Ok):
+            return facts.coverage.value
+        return self.check.coverage
+
     def _hsm_lines(self, room: Size) -> Sequence[Spans]:
-        report = self.check.coverage
-        if report:
+        if report := self._count_report():
             return list(sync_coverage.hsm_lines(report, self._counts, room))
         return ()
 
@@ -530,7 +559,7 @@ class SyncScreen(ClusterOrTokenScreen):
         row = self.rows.current
         check = self.check
         if isinstance(row, Compared):
-            return self._coverage_lines(row, room, names=_MOST_NAMES)
+            return self._coverage_lines(row, room)
         if isinstance(row, ComparedKey):
             lines = sync_matrix.key_holding_lines(row, check, room.width)
         elif report := check.report:
@@ -546,13 +575,9 @@ class SyncScreen(ClusterOrTokenScreen):
             if lines:
                 lines.append(())
             lines += sync_matrix.replica_lines(check, Size(room.width, room.height - len(lines)))
-        if isinstance(row, AgreeingKeys) and check.judgement:
-            keys = islice(check.judgement.report.rows, len(check.judgement.different), None)
-            names = [str(key.identity) for key in islice(keys, _MOST_NAMES)]
-            return [*lines, *sync_evidence.name_lines("Compared", names, Size(room.width, room.height - len(lines)))]
         return with_legend(lines, room.width, room.height)
 
-    def _coverage_lines(self, row: Compared, room: Size, *, names: int) -> list[Spans]:
+    def _coverage_lines(self, row: Compared, room: Size) -> list[Spans]:
         report = self.check.coverage
         if row.finding:
             lines = sync_evidence.finding_lines(row.finding, room)
@@ -561,7 +586,7 @@ class SyncScreen(ClusterOrTokenScreen):
         if report is None:
             return []
         lines = sync_evidence.clue_lines(tuple(sync_coverage.row_clues(row, report.evidence)), row.mark, room.width)
-        members = sync_coverage.row_members(row, report, names)
+        members = sync_coverage.row_members(row, report)
         return [*lines, *sync_evidence.name_lines("Compared", members, Size(room.width, room.height - len(lines)))]
 
 

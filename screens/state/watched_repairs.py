@@ -1,0 +1,48 @@
+"""Notices when a repair has ended. Its problem is then no longer listed, so the last list is kept here."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import NamedTuple
+
+from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
+from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.sync.rules.repair_list import FinishedRepair, Repair, finish_repair
+
+
+class _OpenRepair(NamedTuple):
+    about: str
+    repair: Repair
+    first_seen: datetime
+
+
+class WatchedRepairs:
+    """The repair of each cluster's worst problem, from its alarm to its end."""
+
+    def __init__(self) -> None:
+        self.finished: dict[str, FinishedRepair] = {}
+        """By cluster id."""
+        self._open: dict[str, _OpenRepair] = {}
+
+    def watch(self, status: ClusterStatus, now: datetime) -> None:
+        """Follow a cluster's repair. None counts as finished while keys differ or an HSM has failed."""
+        cluster_id = status.cluster.cluster_id
+        watched = self._open.get(cluster_id)
+        problems = [problem for problem in status.problems if problem.topic in (StatusTopic.KEYS, StatusTopic.HSM)]
+        for problem in problems:
+            if problem.repair and problem.repair.title:
+                first_seen = watched.first_seen if watched and watched.about == problem.about else now
+                self._open[cluster_id] = _OpenRepair(problem.about, problem.repair, first_seen)
+                self.finished.pop(cluster_id, None)
+                return
+        if any(problem.severity is StatusSeverity.CRITICAL for problem in problems):
+            self.finished.pop(cluster_id, None)
+            return
+        if watched is None or status.facts is None or any(problem.about == watched.about for problem in problems):
+            return
+        situation = status.facts.situation
+        began = watched.repair.began or watched.first_seen
+        if finished := finish_repair(watched.repair, situation, began, now):
+            self.finished[cluster_id] = finished
+        if finished or not watched.repair.is_hsm_removed(situation):  # a dismissed problem was not repaired
+            del self._open[cluster_id]
