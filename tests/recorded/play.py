@@ -34,7 +34,7 @@ from typing import Any
 HERE = Path(__file__).parent
 DATA = HERE.parent / "data" / "recorded"
 FILES = DATA / "files"
-RELEASES = ("7a2d0b9", "5f2128f", "3b44661d", "ee147d6c", "e28a78fe")
+RELEASES = ("7a2d0b9", "5f2128f", "3b44661d", "ee147d6c", "e28a78fe", "fae5d693")
 """The commits whose answers are recorded, oldest first."""
 RECORDS = {
     name: [DATA / release / name for release in RELEASES if (DATA / release / name).exists()]
@@ -153,9 +153,9 @@ def shaped(value: object, margin: str = "", room: int = WIDTH) -> str:
 class Player:
     """Runs command lines in one folder, with one hsmctl."""
 
-    def __init__(self, folder: Path, server: subprocess.Popen[str], python: str) -> None:
+    def __init__(self, folder: Path, python: str) -> None:
         self.folder = folder
-        self.server = server
+        self.python = python
         self.places = {str(folder): "$FOLDER", str(Path(python).parents[1]): "$VENV"}
         self.names: dict[str, str] = {}
         places = {"HSMCTL_LAB_HOME": "lab", "HSMCTL_STATE_HOME": "state", "HSMCTL_CONFIG": "config.toml", "HOME": "."}
@@ -180,9 +180,7 @@ class Player:
             "environment": self.environment | entry.variables,
             "seconds": SECONDS,
         }
-        self.server.stdin.write(json.dumps(request) + "\n")
-        self.server.stdin.flush()
-        ran = json.loads(self.server.stdout.readline())
+        ran = _ask_server(self.python, request)
         if name:
             self.names[name] = ran["out"].strip().strip('"')
         streams = [stream for stream, text in (("stdout", ran["out"]), ("stderr", ran["err"])) if text]
@@ -262,7 +260,7 @@ def player(folder: Path, python: str = sys.executable, files: Path | None = FILE
         shutil.copytree(files, folder, dirs_exist_ok=True)
     (folder / "approver.pem").touch(0o600)
     (folder / "approver.pem").write_bytes(_private_key())
-    playing = Player(folder, _server(python), python)
+    playing = Player(folder, python)
     try:
         yield playing
     finally:
@@ -272,6 +270,21 @@ def player(folder: Path, python: str = sys.executable, files: Path | None = FILE
 @cache
 def _private_key() -> bytes:
     return subprocess.run(["openssl", "genrsa", "2048"], check=True, capture_output=True).stdout
+
+
+def _ask_server(python: str, request: dict[str, Any]) -> dict[str, Any]:
+    """Run one command. An interrupted server is replaced, or its answer would go to the next command."""
+    server = _server(python)
+    line = ""
+    try:
+        server.stdin.write(json.dumps(request) + "\n")
+        server.stdin.flush()
+        line = server.stdout.readline()
+    finally:
+        if not line:
+            server.kill()
+            _server.cache_clear()
+    return json.loads(line)
 
 
 @cache

@@ -13,6 +13,7 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
     problems/     the state folder of a machine that has found a missing key and a missing user
     changing/     for a file, a secret and a parameter: the state folder of an interrupted change of the password in it
     passwords/    that file, and the pending password beside it; the lab's AWS has the other two
+    baseline.json the keys of two crypto users, as the manifest has them too
     lab.tar.gz    the lab, which is down
     up/           the state folder of an interrupted `cluster up`, and its own lab with the passwords that it saved
     incident/     a lab whose faults are still there, and the machines that found them: `alone`, and `ann` and `bob`,
@@ -93,18 +94,19 @@ def use(program: list[str]) -> None:
     integrate(program)
     name_password("admin", f"file:{HOME}/lab/secrets/admin")
     find_problems(program)
-    begin_password_changes(program)
+    save_baseline_of_two_users(program)
     subprocess.run(["openssl", "genrsa", "-out", HOME / "signer.pem", "2048"], check=True)
     run(program, "recovery", "manifest", "--sign", str(HOME / "signer.pem"))
     run(program, "posture", "snapshot", "--baseline")
+    begin_password_changes(program)
     work_in_a_team(program, cluster)
     run(program, "sync", "hold", "set", cluster, "--reason", "a key is on one HSM only")
-    refuse_a_pin(program)
     run(program, "cluster", "create", "--tag", "Name=begun")
     run(program, "hsm", "add", "begun", "--count", "1")
     run(program, "cluster", "init", "csr", "begun")
     run(program, "cluster", "init", "verify", "begun")
     remember(program)
+    refuse_a_pin(program)  # after the terminal UI, whose login would clear the refusal
     journal = HOME / "state" / "journal.jsonl"
     interrupt([*program, "hsm", "add", cluster, "--zone", "us-east-1b"], ENVIRONMENT, journal.read_bytes)
 
@@ -145,6 +147,18 @@ def find_problems(program: list[str]) -> None:
     run(program, "lab", "fault", "clear", "--all")
 
 
+def save_baseline_of_two_users(program: list[str]) -> None:
+    """Add a second crypto user with a key, which the baseline and every later listing cover."""
+    machine = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "users")}
+    place = f"file:{HOME}/passwords/pay"
+    (HOME / "passwords").mkdir(mode=0o700)
+    run(program, "user", "create", "pay", "--role", "crypto-user", "--sink", place, env=machine)
+    name_password("pay", place)
+    run(program, "key", "generate", "AES", "--label", "payroll", "--crypto-user", "pay", env=machine)
+    run(program, "sync", "check", "--save-baseline", str(HOME / "baseline.json"), codes=(0, 6), env=machine)
+    shutil.rmtree(HOME / "users")
+
+
 def leave_incident(program: list[str]) -> None:
     """Leave open problems of keys, a user and a client host, on a machine by itself and in a team."""
     folder = HOME / "incident"
@@ -178,12 +192,14 @@ def leave_incident(program: list[str]) -> None:
 
 def begin_password_changes(program: list[str]) -> None:
     """Leave a stored and a pending password in each kind of place; each change has a state folder of its own."""
-    (HOME / "passwords").mkdir(mode=0o700)
+    context = HOME / "lab" / "context.toml"
+    settings = context.read_text()
     for user, (place, *moment) in PASSWORDS.items():
         machine = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "changing" / user)}
         run(program, "user", "create", user, "--role", "crypto-user", "--sink", place, env=machine)
         name_password(user, place)
         kill(program, moment, ["user", "change-password", user], machine)
+    context.write_text(settings)  # or later checks would log in with the half-changed passwords
 
 
 def begin_cluster_up(program: list[str]) -> None:
@@ -215,7 +231,7 @@ def refuse_a_pin(program: list[str]) -> None:
     pin = HOME / "lab" / "secrets" / "ops_cu"
     right = pin.read_text()
     pin.write_text("wrong-on-purpose")
-    run(program, "key", "list", codes=(4,))
+    run(program, "key", "list", "lab", codes=(4,))
     pin.write_text(right)
 
 

@@ -6,6 +6,7 @@ import pytest
 from recorded import play
 
 
+@pytest.mark.time_limit(1200)
 @pytest.mark.parametrize("name", play.RECORDS)
 def test_recorded_commands_end_and_answer_as_recorded(name: str, tmp_path: Path) -> None:
     records = {path.parent.name: play.read(path) for path in play.RECORDS[name]}

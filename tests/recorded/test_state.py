@@ -2,20 +2,25 @@
 
 import json
 import re
-import shutil
-import subprocess
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from datetime import UTC, datetime
-from hashlib import sha256
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hsmctl.screens.state.preferences import PreferencesFile
 from recorded import lab_bucket, play
 from recorded.play import Entry, Player
+from recorded.stored_copy import (
+    RECORDED_IN,
+    answer,
+    continued_since,
+    copy_of,
+    lab_settings,
+    move_journal,
+    password_in,
+    start_lab,
+    stored_since,
+)
 from support.command_run import hsmctl
 from support.integration.service_world import HostFile, MemoryServiceHost
 from support.world import World
@@ -26,99 +31,25 @@ from hsmctl.state.recall import recall
 from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
-STORED = [Path(__file__).parents[1] / "data" / "state" / release for release in reversed(play.RELEASES)]
-"""Newest first, so that tests of only the newer ones share their copies."""
 MEMBER = f"HSMCTL_STATE_HOME=member HSMCTL_SHARED_STATE={lab_bucket.URL} "
-since_5f2128f = pytest.mark.parametrize("stored", STORED[:-1], indirect=True, ids=lambda path: path.name)
-since_3b44661d = pytest.mark.parametrize("stored", STORED[:-2], indirect=True, ids=lambda path: path.name)
-RECORDED_IN = "/srv/hsmctl"
-"""The folder in which record_state.py works."""
+PASSWORD_OF_PAY = '{ pay = { file = "../passwords/pay" } }'
+"""From fae5d693 on, the manifest and the baseline have the keys of this second crypto user."""
+since_7a2d0b9 = pytest.mark.parametrize("stored", continued_since("7a2d0b9"), indirect=True)
+since_5f2128f = pytest.mark.parametrize("stored", continued_since("5f2128f"), indirect=True)
+since_3b44661d = pytest.mark.parametrize("stored", continued_since("3b44661d"), indirect=True)
+since_fae5d693 = pytest.mark.parametrize("stored", continued_since("fae5d693"), indirect=True)
 UP_COMMAND = (
     "cluster up orders --hsms 2 --allow-single-az cheaper --retention 30 --tag owner=payments"
     " --sink secretsmanager:hsm/admin --second-sink ssm:/hsm/admin2 --confirm orders"
 )
 
 
-@pytest.fixture(scope="module", params=STORED, ids=lambda path: path.name)
+@pytest.fixture(scope="module", params=stored_since("7a2d0b9"), ids=lambda path: path.name)
 def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Player]:
     """A player in a private copy of the folder."""
     folder = tmp_path_factory.mktemp("stored") / request.param.name
     with copy_of(request.param, folder, RECORDED_IN) as player:
         yield player
-
-
-@contextmanager
-def copy_of(recorded: Path, folder: Path, recorded_in: str) -> Iterator[Player]:
-    """A player in a copy of a recorded folder, whose lab's client finds its CA file at the new place."""
-    shutil.copytree(recorded, folder)
-    for path in (folder, *folder.rglob("*")):
-        path.chmod(0o700 if path.is_dir() else 0o600)  # a checkout has other modes
-    subprocess.run(["tar", "-xzf", "lab.tar.gz", "--no-same-owner"], cwd=folder, check=True)
-    for configuration in (folder / "lab" / "client").rglob("*.cfg"):
-        configuration.write_text(configuration.read_text().replace(recorded_in, str(folder)))
-    with play.player(folder, files=None) as player:
-        yield player
-
-
-def answer(player: Player, words: str, code: int = 0, variables: str = "") -> Any:
-    """The data of a command's answer."""
-    entry, ran = player.run(Entry(f"{variables}hsmctl {words} -o json"))
-    assert entry.ended.startswith(f"exit {code},"), ran["out"] + ran["err"]
-    return json.loads(ran["out"])["data"]
-
-
-def start_lab(player: Player, options: str = "") -> None:
-    """Start the stored lab; the lab of another test can have its network for some minutes."""
-    until = time.monotonic() + 600
-    while "is in use" in (ran := player.run(Entry(f"hsmctl lab up {options}"))[1])["err"] and time.monotonic() < until:
-        time.sleep(5)
-    assert ran["code"] == 0, ran["err"]
-
-
-def move_journal(state: Path, folder: Path, lab: Path) -> None:
-    """Make a journal's plans name the files and the client host of the copy, and link its records again.
-
-    The host of the started lab has another port than the recorded one if some other connection was using that.
-    """
-    journal = state / "journal.jsonl"
-    port = (lab / "client" / "port").read_text()
-    text = journal.read_text().replace(RECORDED_IN, str(folder))
-    text = re.sub(r"(?<=/etc on 127\.0\.0\.1:)\d+", port, text)
-    lines = []
-    for line in text.splitlines():
-        record = json.loads(line)
-        if lines:
-            record["previous"] = sha256(lines[-1]).hexdigest()
-        lines.append(json.dumps(record, separators=(",", ":")).encode() + b"\n")
-    journal.write_bytes(b"".join(lines))
-
-
-@contextmanager
-def lab_settings(player: Player, **settings: str) -> Iterator[None]:
-    """Set keys of the lab's context for a while; the values are TOML."""
-    context = player.folder / "lab" / "context.toml"
-    original = context.read_text()
-    others = [line for line in original.splitlines(keepends=True) if line.partition(" = ")[0] not in settings]
-    added = "".join(f"{key} = {value}\n" for key, value in settings.items())
-    context.write_text("".join(others).replace("[context.lab]\n", f"[context.lab]\n{added}"))
-    try:
-        yield
-    finally:
-        context.write_text(original)
-
-
-def password_in(player: Player, kind: str, name: str, *, pending: bool = False) -> str:
-    """A stored password, read without hsmctl from where 3b44661d keeps it."""
-    suffix = ".pending" if pending else ""
-    if kind == "file":
-        return (player.folder / "lab" / f"{name}{suffix}").read_text().strip()
-    client = lab_bucket.lab_client(player.run(Entry("hsmctl lab env"))[1]["out"], kind)
-    if kind == "ssm":
-        value = client.get_parameter(Name=name + suffix, WithDecryption=True)["Parameter"]["Value"]
-    else:
-        stage = "AWSPENDING" if pending else "AWSCURRENT"
-        value = client.get_secret_value(SecretId=name, VersionStage=stage)["SecretString"]
-    return json.loads(value)["password"]
 
 
 def test_the_configuration_is_valid_with_every_key(stored: Player) -> None:
@@ -140,6 +71,7 @@ def test_the_terminal_ui_remembers(stored: Player) -> None:
     assert (remembered.theme, remembered.every, remembered.lines[-1]) == ("nord", {"lab": 60.0}, "sync")
 
 
+@since_7a2d0b9
 def test_the_lab_goes_on_with_the_operation_and_the_initialization(stored: Player) -> None:
     start_lab(stored)
     (interrupted,) = answer(stored, "operation list")
@@ -150,7 +82,7 @@ def test_the_lab_goes_on_with_the_operation_and_the_initialization(stored: Playe
     assert answer(stored, "cluster init sign begun")["stage"] == "signed"
 
 
-@since_5f2128f
+@pytest.mark.parametrize("stored", stored_since("5f2128f"), indirect=True, ids=lambda path: path.name)
 def test_the_journal_is_whole(stored: Player) -> None:
     verified = answer(stored, "journal verify")
     assert verified["records"]
@@ -163,7 +95,9 @@ def test_the_manifest_is_verified_and_a_drill_takes_it(stored: Player) -> None:
     (manifest,) = (stored.folder / "state" / "manifests").glob("*/*.json")
     assert answer(stored, f"posture verify {manifest}")["valid"]
     answer(stored, "lab fault inject backup-taken")
-    assert answer(stored, f"backup drill {manifest.parent.name} --dry-run")["ready"]
+    has_second_user = (stored.folder / "passwords" / "pay").exists()
+    with lab_settings(stored, passwords=PASSWORD_OF_PAY if has_second_user else "{}"):
+        assert answer(stored, f"backup drill {manifest.parent.name} --dry-run")["ready"]
 
 
 @since_5f2128f
@@ -233,7 +167,7 @@ def test_a_change_of_password_goes_on_with_its_pending_password(
     assert not answer(stored, "journal verify", variables=machine)["problems"]
     move_journal(stored.folder / "changing" / user, stored.folder, stored.folder / "lab")
     pending = None
-    if (user, stored.folder.name) != ("eve", "e28a78fe"):  # it was killed after it had copied the old password
+    if user != "eve" or stored.folder.name in ("3b44661d", "ee147d6c"):  # later ones had only copied the old password
         pending = password_in(stored, kind, name, pending=True)
     old_password = password_in(stored, kind, name)
     assert old_password != pending
@@ -252,7 +186,23 @@ def test_a_change_of_password_goes_on_with_its_pending_password(
         answer(stored, "key list --cluster lab", variables=machine)
 
 
-@pytest.mark.parametrize("folder", STORED[:-2], ids=lambda path: path.name)
+@since_fae5d693
+def test_the_baseline_has_the_keys_of_both_crypto_users(stored: Player) -> None:
+    start_lab(stored)
+    cluster = answer(stored, "hsm list lab")[0]["cluster_id"]
+    machine = "HSMCTL_STATE_HOME=auditor "
+    check = Entry(f"{machine}hsmctl sync check lab --baseline baseline.json")
+    with lab_settings(stored, passwords=PASSWORD_OF_PAY):
+        _, before = stored.run(check)
+        deletion = f"key delete payroll --cluster lab --crypto-user pay --now test --confirm {cluster[-6:]}"
+        answer(stored, deletion, variables="HSMCTL_STATE_HOME=owner ")
+        _, after = stored.run(check)
+    assert before["code"] == 0, before["out"] + before["err"]
+    assert after["code"] == 1
+    assert "payroll" in after["out"]
+
+
+@pytest.mark.parametrize("folder", continued_since("3b44661d"))
 def test_the_same_cluster_up_goes_on_with_its_operation_and_its_saved_passwords(folder: Path, tmp_path: Path) -> None:
     with copy_of(folder / "up", tmp_path / "up", f"{RECORDED_IN}/up") as player:
         start_lab(player, "--empty")
@@ -273,7 +223,7 @@ def test_the_same_cluster_up_goes_on_with_its_operation_and_its_saved_passwords(
                 answer(player, f"user create by_{admin} --role crypto-user --admin {admin} --sink file:by_{admin}")
 
 
-@pytest.mark.parametrize("folder", STORED[:-1], ids=lambda path: path.name)
+@pytest.mark.parametrize("folder", stored_since("5f2128f"), ids=lambda path: path.name)
 def test_the_record_of_an_integration_is_shown_as_it_was(folder: Path, tmp_path: Path) -> None:
     world = HostWorld()
     record = (folder / "integration" / "integration.json").read_text()

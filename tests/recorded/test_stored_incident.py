@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from recorded import lab_bucket, play
 from recorded.play import Entry
-from recorded.test_state import RECORDED_IN, STORED, answer, copy_of, start_lab
+from recorded.stored_copy import RECORDED_IN, answer, continued_since, copy_of, start_lab, stored_since
 
 from hsmctl.app.root import run
 from hsmctl.base.clock import SystemClock
@@ -39,7 +39,7 @@ def status_when_recorded(player: play.Player, name: str) -> int:
     return run(["status", "--no-reach", "-o", "json"], connect, player.environment | variables)
 
 
-@pytest.mark.parametrize("folder", STORED[:-3], ids=lambda path: path.name)
+@pytest.mark.parametrize("folder", continued_since("ee147d6c"))
 def test_an_incident_goes_on(folder: Path, tmp_path: Path, capsys, monkeypatch) -> None:
     with copy_of(folder / "incident", tmp_path / "incident", f"{RECORDED_IN}/incident") as player:
         start_lab(player)
@@ -53,7 +53,7 @@ def test_an_incident_goes_on(folder: Path, tmp_path: Path, capsys, monkeypatch) 
             if name != "bob":  # a shared check names only its first problem
                 assert "Key db-kek-000 is missing" in status
 
-        if folder in STORED[:-4]:
+        if folder in stored_since("e28a78fe"):
             (blocked,) = answer(player, "login status", variables=MACHINES["bob"])
             assert blocked["user"] == "sam"
 
