@@ -7,7 +7,7 @@ is first used, because boto3, paramiko and SQLite take long to load. Tests put f
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack
 from copy import copy
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -33,6 +33,7 @@ from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, ClusterSection, se
 from hsmctl.base.settings.loader import config_path, load_lab_context
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.stopped_lab import check_lab_runs
+from hsmctl.host.skip_notices import SkipNotices
 
 if TYPE_CHECKING:
     from hsmctl.aws.account import Account
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     from hsmctl.change.storage import Holds, Journal, Locks
     from hsmctl.change.surroundings import Surroundings
     from hsmctl.host.approval import LoginGate
+    from hsmctl.host.host_choice import HostChoice
     from hsmctl.host.io.cli_console import CliConsoles
     from hsmctl.host.io.client_hosts import HostConnections
     from hsmctl.host.io.client_setup import HostClients
@@ -57,7 +59,7 @@ if TYPE_CHECKING:
     from hsmctl.state.io.s3_bucket import Bucket
     from hsmctl.state.local_state import LocalState
     from hsmctl.state.shared_state import SharedState
-    from hsmctl.token.io.agent_tokens import Tokens
+    from hsmctl.token.io.agent_tokens import StartedLibrary, StartLibrary, Tokens
     from hsmctl.token.io.pin_breaker import FileBreaker
     from hsmctl.token.io.remote_agent import Host
     from hsmctl.token.login import Login
@@ -89,6 +91,9 @@ class Connection:
     """Finds, by cluster id and user, a password that need not be typed although the context does not name it."""
     outside: dict[Callable[..., Any], Any] = field(default_factory=dict, repr=False)
     """Adapters that stand in for those of these classes; tests give fakes."""
+    named_hosts: dict[str, str] = field(default_factory=dict, init=False, repr=False)
+    """The only client host through which this command works on a cluster, by the cluster's id."""
+    skip_notices: SkipNotices = field(default_factory=SkipNotices, init=False, repr=False)
     _parts: dict[Callable[..., Any], Any] = field(default_factory=dict, init=False, repr=False)
     _user: Login | None = field(default=None, init=False, repr=False)
     _cluster_names: dict[str, str] = field(default_factory=dict, init=False, repr=False)
@@ -196,6 +201,8 @@ class Connection:
     def host_names(self, cluster: Cluster | str | None, among: Iterable[str] | None = None) -> tuple[str, ...]:
         """The client hosts that the context gives a cluster, in its order; by default among those with cloudhsm-cli."""
         if among is None:
+            if cluster and _id_of(cluster) in self.named_hosts:
+                return (self.named_hosts[_id_of(cluster)],)
             among = self.consoles.names()
         usable_names = tuple(among)
         if not self.context.cluster:
@@ -358,7 +365,15 @@ class Connection:
         addresses = {entry.name: SshAddress(host=entry.host, user=entry.user, port=entry.port) for entry in entries}
         commands = {entry.name: entry.exec for entry in self.context.clients if entry.exec}
         known_hosts = config_path().parent / "known_hosts"
-        return HostConnections(addresses, self.context.ssh_config, known_hosts, commands, IDLE_SECONDS)
+        return HostConnections(
+            addresses,
+            self.context.ssh_config,
+            known_hosts,
+            commands,
+            IDLE_SECONDS,
+            profile=self.context.profile,
+            region=self.context.region,
+        )
 
     @cached_property
     def consoles(self) -> CliConsoles:
@@ -370,11 +385,25 @@ class Connection:
         return CliConsoles(self.hosts, self.context.clients, self.login_gate(breaker), self.clock)
 
     @cached_property
+    def host_choice(self) -> HostChoice:
+        """Goes on to a cluster's next client host if one does not work."""
+        from hsmctl.host.host_choice import HostChoice
+
+        def remember(cluster_id: str, host: str, says: str) -> None:
+            from hsmctl.state.remember import remember_cut_off
+
+            remember_cut_off(self.history, cluster_id, self.clock.now(), host, says)
+
+        return HostChoice(self.clock, self.skip_notices, remember)
+
+    @cached_property
     def console(self) -> ConsoleChooser:
         """Chooses the client host whose cloudhsm-cli is asked about a cluster."""
         from hsmctl.host.io.console_chooser import ConsoleChooser
 
-        return ConsoleChooser(consoles=self.consoles, account=self.account, host_names=self.host_names)
+        return ConsoleChooser(
+            consoles=self.consoles, account=self.account, choice=self.host_choice, host_names=self.host_names
+        )
 
     @cached_property
     def clients(self) -> HostClients:
@@ -412,14 +441,14 @@ class Connection:
         def remote(name: str, deadline: float) -> Host:  # SSH takes long to import, and most tokens need none
             return self.hosts.remote(name, deadline)
 
-        def locate(replica: Replica, deadline: float) -> LibrarySetup:
+        def locate(replica: Replica, deadline: float, start: StartLibrary, stack: ExitStack) -> StartedLibrary:
             if replica.is_single_hsm or not (replica.cluster_id or replica.expected_cluster):
-                return LibrarySetup(replica=replica)
+                return start(LibrarySetup(replica=replica), stack)
             if not replica.is_implied:
-                return self.libraries.check(replica, deadline)
-            _ = self.hosts  # made now, so that both threads use the same connections
+                return start(self.libraries.check(replica, deadline), stack)
+            _ = self.hosts, self.host_choice  # made now, so that all threads use the same
             user_check.read_ahead(replica.cluster_id)
-            return self.libraries.locate(replica, deadline)
+            return self.host_choice.start(self.libraries.search(replica, deadline, start), stack)
 
         def python_of(host: str) -> str:
             return next((entry.python for entry in self.context.clients if entry.name == host), "")
@@ -545,9 +574,10 @@ class Connection:
         """
         from hsmctl.token.replicas import cluster_tokens, missing_setting
 
-        if self.context.conveniences.hsms_are_tokens:
+        named_host = self.named_hosts.get(cluster.cluster_id)
+        if self.context.conveniences.hsms_are_tokens and not named_host:
             return self.replicas(cluster)
-        entries = cluster_tokens(self.context, cluster.cluster_id)
+        entries = cluster_tokens(self.context, cluster.cluster_id, named_host)
         if missing_setting(self.context_of(cluster), user) is None:
             entries = tuple(entry for entry in entries if entry.cluster_id or self.libraries.may_serve(entry))
         return entries or (self._implied_token(cluster.cluster_id, user),)

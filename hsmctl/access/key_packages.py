@@ -6,10 +6,11 @@ import shlex
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
 from hsmctl.base.polling import Wait
@@ -23,7 +24,9 @@ from hsmctl.connection import Connection, Service
 from hsmctl.host.io.wheel_files import download_wheels, read_wheels
 from hsmctl.host.rules.client_check import library_beside
 from hsmctl.host.rules.wheels import HostPython, WheelSet
+from hsmctl.token.replicas import entry_replica
 from hsmctl.token.rules.agent_host import NoPython, install_packages_command
+from hsmctl.token.rules.replica import Replica
 
 _SAME_PLAN_SECONDS = 5.0
 
@@ -62,9 +65,10 @@ class KeyPackages(Service):
         """How the step is run. It can be repeated."""
         return {AccessAction.INSTALL_PACKAGES: Runner(self._install, lambda _, __: None, uses=_install_uses)}
 
-    def check(self, hosts: Sequence[str], seconds: float) -> tuple[KeyOperations, ...]:
-        """Ask the hosts at the same time. No library is loaded, and nothing is written."""
-        outcomes = dict(each_within(hosts, self._check_host, clock=self.clock, seconds=seconds))
+    def check(self, hosts: Sequence[str], seconds: float, cluster_id: str = "") -> tuple[KeyOperations, ...]:
+        """Ask the hosts at the same time. Their libraries are loaded for the cluster; nobody is logged in."""
+        check_host = partial(self._check_host, cluster_id, self.clock.monotonic() + seconds)
+        outcomes = dict(each_within(hosts, check_host, clock=self.clock, seconds=seconds))
         results = []
         for host in hosts:
             outcome = outcomes[host]
@@ -107,7 +111,7 @@ class KeyPackages(Service):
             return (self._step(host, python, folder),)
         return ()
 
-    def _check_host(self, host: str) -> KeyOperations:
+    def _check_host(self, cluster_id: str, deadline: float, host: str) -> KeyOperations:
         try:
             python = self._python(host)
         except NoPython as error:
@@ -118,7 +122,22 @@ class KeyPackages(Service):
         if python.problem:
             fix = install_packages_command(host) if python.wheel_set else _install_by_hand(host, python)
             return KeyOperations(host=host, possible=False, says=python.problem, fix=fix)
-        return KeyOperations(host=host, possible=True, says=f"Python {python.version} has python-pkcs11")
+        try:
+            for token in self._tokens_on(host, cluster_id):
+                self.connection.tokens.load(token, deadline)
+        except (Conflict, DeviceError, Unreachable) as error:
+            says = f"the PKCS#11 library did not load: {error.why}"
+            return KeyOperations(host=host, possible=False, says=says, fix=error.hint or None)
+        says = f"the PKCS#11 library loads, and Python {python.version} has python-pkcs11"
+        return KeyOperations(host=host, possible=True, says=says)
+
+    def _tokens_on(self, host: str, cluster_id: str) -> Sequence[Replica]:
+        """Return the host's entries except those of other clusters, or else CloudHSM's library there."""
+        entries = [token for token in self.context.tokens if token.host == host]
+        if cluster_id:
+            entries = [token for token in entries if token.cluster in ("", cluster_id)]
+        implied = Replica(name=host, address=self.connection.libraries.library_address(host), cluster_id=cluster_id)
+        return [entry_replica(entry) for entry in entries] or [implied]
 
     def _python(self, host: str) -> HostPython:
         return self.connection.clients.python(host, self._libraries(host))

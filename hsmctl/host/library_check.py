@@ -8,35 +8,37 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
-from typing import TYPE_CHECKING, NamedTuple
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.documents import json_document
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.text_format import printable
+from hsmctl.host.host_choice import HostSearch
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
 from hsmctl.host.rules.client_check import CLI_FOLDER, ClientConfiguration, library_beside
 from hsmctl.host.rules.probe import LOCAL
-from hsmctl.host.rules.serving import not_served, serving
+from hsmctl.host.rules.serving import NotServing, not_served, serving
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, parse_address
 from hsmctl.token.replicas import NoLibrary, entry_replica
 from hsmctl.token.rules.library_setup import LibrarySetup
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.token_opener import time_share
 
 if TYPE_CHECKING:
     from hsmctl.aws.account import Account
     from hsmctl.aws.cluster import Cluster
     from hsmctl.host.io.client_hosts import HostConnections
 
+T = TypeVar("T")
 _logger = logging.getLogger(__name__)
 _OTHER_FILE = "CLOUDHSM_CONFIG_FILENAME"
 _READ = (
@@ -56,10 +58,6 @@ _ASK_SECONDS = 15.0
 """Time limit for asking which cluster an entry without `cluster` serves."""
 _NO_FILE = "run configure-pkcs11 there, or check config_folder of this client"
 _NO_LIBRARY = "install AWS's package cloudhsm-pkcs11 there, or correct the setting module"
-
-
-class _OtherCluster(Unreachable):
-    """The library's configuration was read, and is not for the cluster."""
 
 
 class _Installation(NamedTuple):
@@ -93,7 +91,6 @@ class LibraryCheck:
         self._host_names = host_names
         self._clock = clock
         self._passed: dict[tuple[str, str], tuple[float, LibrarySetup]] = {}
-        self._chosen_hosts: dict[str, str] = {}
 
     def check(self, replica: Replica, deadline: float) -> LibrarySetup:
         """How the library of a token is configured for its cluster.
@@ -120,35 +117,29 @@ class LibraryCheck:
         try:
             self.check(replica, self._clock.monotonic() + _ASK_SECONDS)
         except Unreachable as error:
-            return not isinstance(error, _OtherCluster)
+            return not isinstance(error, NotServing)
         return True
 
-    def locate(self, token: Replica, deadline: float) -> LibrarySetup:
-        """An implied token with the address of the first library that serves its cluster; the last one comes first.
+    def search(self, token: Replica, deadline: float, start: Callable[[LibrarySetup, ExitStack], T]) -> HostSearch[T]:
+        """Describe how the library of an implied token is found among the hosts of its cluster, and started there.
 
-        Raises:
-            NoLibrary: there is none, but cloudhsm-cli serves the cluster on a host.
-            Unreachable: no host that answered serves the cluster.
-            Denied: a host key or a login was refused. Then no other host is tried.
+        The search ends with NoLibrary if there is none, but cloudhsm-cli serves the cluster on a host.
         """
-        cluster_id = token.cluster_id
-        last_host = self._chosen_hosts.get(cluster_id)
-        hosts = sorted(self._host_names(cluster_id), key=lambda host: host != last_host)
-        errors: list[HsmctlError] = []
-        for index, host in enumerate(hosts):
-            replica = replace(token, address=self._library_address(host))
-            seconds = time_share(deadline, self._clock, len(hosts) - index - 1)
-            try:
-                setup = self._check_implied(replica, self._clock.monotonic() + seconds)
-            except (Unreachable, Conflict) as error:
-                errors.append(error)
-            else:
-                self._chosen_hosts[cluster_id] = host
-                return setup
-        raise _joined_error(cluster_id, errors)
 
-    def _library_address(self, host: str) -> str:
-        module = library_beside(next(entry.cli for entry in self._context.clients if entry.name == host))
+        def prepare(host: str, resources: ExitStack) -> Callable[[], T]:
+            setup = self._check_implied(replace(token, address=self.library_address(host)), deadline)
+            return partial(start, setup, resources)
+
+        return HostSearch(
+            cluster_id=token.cluster_id,
+            hosts=self._host_names(token.cluster_id),
+            prepare=prepare,
+            none_serves=lambda errors: _joined_error(token.cluster_id, list(errors.values())),
+        )
+
+    def library_address(self, host: str) -> str:
+        """Return the address of CloudHSM's library on a client host."""
+        module = library_beside(next((entry.cli for entry in self._context.clients if entry.name == host), ""))
         return entry_replica(TokenEntry(name=host, module=module, host="" if host == LOCAL else host)).address
 
     def _check_implied(self, replica: Replica, deadline: float) -> LibrarySetup:
@@ -159,7 +150,7 @@ class LibraryCheck:
         try:
             configuration = _usable_configuration(replica, installation)
             cluster = self._check_configuration(replica, installation, configuration, deadline)
-        except (NoLibrary, _OtherCluster) as error:
+        except (NoLibrary, NotServing) as error:
             if installation.cli_configuration:
                 title = f"the configuration of cloudhsm-cli on {installation.host}"
                 cli_configuration = parse_configuration(title, installation.cli_configuration)
@@ -222,7 +213,7 @@ class LibraryCheck:
         except (Denied, Unreachable, UsageError) as error:
             if configuration.of(cluster_id) is None:
                 why = "its library is configured for another cluster"
-                raise _OtherCluster(what, why, Command("config show", cluster=None)) from error
+                raise NotServing(what, why, Command("config show", cluster=None)) from error
             if not names_cluster:  # then nothing but its addresses ties it to the cluster
                 raise
             # Keys must stay usable while AWS's API is not.
@@ -231,7 +222,7 @@ class LibraryCheck:
         verdict = serving(configuration, cluster, clusters)
         if not verdict.serves:
             refusal = not_served(cluster, [(installation.host, verdict)])
-            raise _OtherCluster(what, refusal.why, refusal.hint)
+            raise NotServing(what, refusal.why, refusal.hint, verdict=verdict)
         check_trusted_ca(installation.host, installation.trusted_ca, cluster)
         return cluster
 
@@ -288,8 +279,8 @@ def _joined_error(cluster_id: str, errors: Sequence[HsmctlError]) -> HsmctlError
     """One error for all hosts, with the fix for the most promising: a host of another cluster comes last."""
     if len(errors) == 1:
         return errors[0]
-    ranked = sorted(errors, key=lambda error: (not isinstance(error, NoLibrary), isinstance(error, _OtherCluster)))
-    reasons = [error.why if isinstance(error, NoLibrary | _OtherCluster) else str(error) for error in ranked]
+    ranked = sorted(errors, key=lambda error: (not isinstance(error, NoLibrary), isinstance(error, NotServing)))
+    reasons = [error.why if isinstance(error, NoLibrary | NotServing) else str(error) for error in ranked]
     if isinstance(ranked[0], NoLibrary):
         return NoLibrary(ranked[0].what, "; ".join(reasons), ranked[0].hint)
     return Unreachable(f"cannot read the keys of {cluster_id}", "; ".join(reasons), ranked[0].hint)

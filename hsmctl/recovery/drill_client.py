@@ -34,7 +34,7 @@ class DrillReader(Service):
         Raises:
             Conflict: the host could not read a temporary cluster.
         """
-        state = self.connection.clients.look(host or self.connection.console.speaker(source))
+        state = self.connection.clients.look(host or self.connection.console.serving_host(source))
         _index_of(state, source)
         own_file = self.use(HostDrillFiles).takes_own_file(state.host)
         if not own_file:

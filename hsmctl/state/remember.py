@@ -18,6 +18,8 @@ from hsmctl.state.rules.observation import (
     Scope,
     Sighting,
     Subject,
+    Topic,
+    cut_off_id,
     sentence_finding,
 )
 from hsmctl.state.rules.open_problems import compact, unclosed
@@ -72,6 +74,15 @@ def remember_hosts(
     findings = tuple(sentence_finding(subject, says, cause) for subject in sentences for says in sentences[subject])
     observation = Observation(at=now, scope=Scope(subjects=frozenset(sentences)), findings=findings)
     remember(history, cluster_id, recall_if_readable(history, cluster_id, now), [observation])
+
+
+def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str, says: str) -> None:
+    """Store that a host did not connect to the HSMs, unless `client check` has found what is wrong with it."""
+    memory = recall_if_readable(history, cluster_id, now)
+    finding = replace(sentence_finding(Subject(Topic.CLIENT, host), says), problem_id=cut_off_id(host))
+    known_findings = (problem.finding for problem in unclosed(memory.observations))
+    if not any(known.subject == finding.subject and known.problem_id != finding.problem_id for known in known_findings):
+        remember(history, cluster_id, memory, [Observation(at=now, scope=Scope(), findings=(finding,))])
 
 
 def remember_deletion(history: History, cluster_id: str, now: datetime, is_deleted: Callable[[Finding], bool]) -> None:

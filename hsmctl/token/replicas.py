@@ -27,6 +27,7 @@ from hsmctl.base.settings.hints import (
 )
 from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.softhsm import find_softhsm
+from hsmctl.token.rules.agent_host import Unprepared
 from hsmctl.token.rules.replica import Replica
 
 LAB_PORT = 2223
@@ -40,7 +41,7 @@ class MissingSetting(NamedTuple):
     fix: str
 
 
-class NoLibrary(Unreachable):
+class NoLibrary(Unprepared):
     """A client host serves the cluster, but not with a PKCS#11 library; cloudhsm-cli can still list its keys."""
 
 
@@ -76,10 +77,15 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
     return tuple(map(entry_replica, context.tokens))
 
 
-def cluster_tokens(context: Context, cluster_id: str) -> tuple[Replica, ...]:
-    """The entries that name the cluster, and CloudHSM's libraries that name none: those are checked before a login."""
+def cluster_tokens(context: Context, cluster_id: str, host: str | None = None) -> tuple[Replica, ...]:
+    """The entries that name the cluster, and CloudHSM's libraries that name none: those are checked before a login.
+
+    With `host`, it is only the entries on that client host.
+    """
     replicas = []
     for entry in context.tokens:
+        if host and host != (entry.host or "local"):
+            continue
         if entry.cluster == cluster_id:
             replicas.append(entry_replica(entry))
         elif not entry.cluster and is_cloudhsm_library(entry.module):

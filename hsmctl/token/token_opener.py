@@ -17,6 +17,7 @@ from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose, needs_other_half
+from hsmctl.token.rules.library_setup import NotInitialized
 from hsmctl.token.rules.mechanism import UNSUPPORTED, explain_missing
 from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.replica import Replica
@@ -54,7 +55,7 @@ class TokenOpener:
             until = self.clock.monotonic() + time_share(end, self.clock, len(asked) - index - 1)
             try:
                 return self._run_with_retry(replica, until, work)
-            except Unreachable as unreachable:
+            except (Unreachable, NotInitialized) as unreachable:
                 error = unreachable
         raise error
 
@@ -71,7 +72,7 @@ class TokenOpener:
             for replica in (each for each in replicas if not each.absent):
                 try:
                     token = stack.enter_context(self.tokens.open(replica, self.login(replica), deadline))
-                except Unreachable as unreachable:
+                except (Unreachable, NotInitialized) as unreachable:
                     error = unreachable
                 else:
                     yield replica, token

@@ -12,7 +12,7 @@ from support.host.memory_clients import STOCK_PYTHON, MemoryConsoles
 from support.initialization import certificates
 from support.world import NOW, World
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.wheels import HostPython, Wheel, WheelSet
 
 MISSING = "/usr/bin/python3 does not have the package python-pkcs11"
@@ -84,3 +84,11 @@ def test_a_python_without_pinned_wheels_gets_its_own_pip_command(world, tmp_path
     ran = hsmctl(world, "client", "fix", "app1", "--packages-only", folder=tmp_path)
     assert ran.code == ExitCode.CONFLICT
     assert "/usr/bin/python3 -m pip install --user python-pkcs11==0.9.4" in ran.err
+
+
+def test_key_operations_are_possible_only_where_the_library_has_loaded(world):
+    world.clients.host_python = STOCK_PYTHON
+    world.tokens.errors["app1"] = Unreachable("no answer from app1", "invalid ELF header")
+    lines = hsmctl(world, "client", "check").out.splitlines()
+    assert "Key operations are possible on app2" in lines
+    assert "Key operations are not possible on app1: the PKCS#11 library did not load: invalid ELF header" in lines

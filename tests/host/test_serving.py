@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import time
+from contextlib import ExitStack
 from dataclasses import replace
 
 import pytest
@@ -266,7 +267,8 @@ def located(*clients: ClientEntry, account=lambda: two_clusters().hsmctl().accou
     commands = {client.name: client.exec for client in clients}
     hosts = HostConnections({}, commands=commands)
     check = LibraryCheck(Context(clients=clients), lambda: hosts, account, lambda _: [*commands], SkippingClock())
-    return check.locate(Replica.implied(CLUSTER), time.monotonic() + 120)
+    search = check.search(Replica.implied(CLUSTER), time.monotonic() + 120, lambda setup, _: setup)
+    return World().hsmctl().host_choice.start(search, ExitStack())
 
 
 def test_the_implied_token_is_on_the_first_host_whose_library_serves_its_cluster(tmp_path) -> None:

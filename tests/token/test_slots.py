@@ -62,7 +62,7 @@ def opened(both, query="", *variables, **setup):
     tokens = Tokens(
         SystemClock(),
         folder / "locks",
-        locate=lambda replica, _: LibrarySetup(replica=replica, **setup),
+        locate=lambda replica, _, start, stack: start(LibrarySetup(replica=replica, **setup), stack),
         command=(sys.executable, "-c", AGENT),
     )
     return tokens.open(replica, LOGIN, time.monotonic() + 30)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, HsmState, usual_address
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, ExitCode
+from hsmctl.base.errors import Conflict, ExitCode, Unreachable
 from hsmctl.base.text_format import some
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
 
@@ -41,6 +41,8 @@ class SkippedHost:
     is_stranded: bool = False
     is_broken: bool = False
     """Whether it did not answer or cannot connect. A host with a tunnel or without cloudhsm-cli may be in order."""
+    is_cut_off: bool = False
+    """Whether it answers and serves the cluster, but did not connect to the HSMs."""
     fix: str = ""
 
 
@@ -48,6 +50,14 @@ class NotServed(Conflict):
     """No host that was asked serves the cluster. Nothing was sent to an HSM, and the answer is unknown."""
 
     exit_code = ExitCode.UNKNOWN
+
+
+class NotServing(Unreachable):
+    """One configuration of a host was read, and is not for the cluster."""
+
+    def __init__(self, what: str, why: str = "", hint: str = "", *, verdict: Serving | None = None) -> None:
+        super().__init__(what, why, hint)
+        self.verdict = verdict
 
 
 def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iterable[Cluster]) -> Serving:

@@ -215,6 +215,11 @@ class Memory:
         return next((look for look in reversed(self.observations) if look.verdict and now - look.at <= RECENT), None)
 
 
+def cut_off_id(host: str) -> str:
+    """Return the id of the problem that a client host was skipped because it did not connect to the HSMs."""
+    return f"{Topic.CLIENT} {host} cut off"
+
+
 def keys_of(user: str) -> Subject:
     """The keys that a crypto user lists."""
     return Subject(Topic.KEYS, user.lower())

@@ -11,8 +11,9 @@ import ssl
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from hsmctl import __version__
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PRIVATE_CONFIGURATION, PROTOCOL, Malformed, read_frame, write_frame
@@ -37,7 +38,7 @@ from hsmctl.token.login import Login
 from hsmctl.token.rules.agent_host import install_packages_command
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeySpec, ObjectClass
 from hsmctl.token.rules.key_availability import one_hsm_fix, waiting_for, with_likely_cause
-from hsmctl.token.rules.library_setup import LibrarySetup, SlotInfo, check_named_slot, only_slot
+from hsmctl.token.rules.library_setup import LibrarySetup, NotInitialized, SlotInfo, check_named_slot, only_slot
 from hsmctl.token.rules.replica import Inventory, Replica
 from hsmctl.token.rules.return_values import RETRIED
 from hsmctl.token.rules.token_errors import Library, library_lines, library_of, token_error
@@ -55,8 +56,21 @@ def _no_gate(*_: object) -> AbstractContextManager[None]:
     return nullcontext()
 
 
-def _as_named(replica: Replica, _deadline: float) -> LibrarySetup:
-    return LibrarySetup(replica=replica)
+class StartedLibrary(NamedTuple):
+    """A conversation before its login. CloudHSM's library has connected to the HSMs by then."""
+
+    token: Token
+    replica: Replica
+    wanted: Mapping[str, str | int]
+    """Which token of the library to log in to."""
+
+
+StartLibrary = Callable[[LibrarySetup, ExitStack], StartedLibrary]
+"""Starts a library, which ends with the stack."""
+
+
+def _start_as_named(replica: Replica, _deadline: float, start: StartLibrary, stack: ExitStack) -> StartedLibrary:
+    return start(LibrarySetup(replica=replica), stack)
 
 
 class Tokens:
@@ -70,7 +84,7 @@ class Tokens:
         *,
         gate: LoginGate = _no_gate,
         hosts: Hosts | None = None,
-        locate: Callable[[Replica, float], LibrarySetup] = _as_named,
+        locate: Callable[[Replica, float, StartLibrary, ExitStack], StartedLibrary] = _start_as_named,
         python_of: Callable[[str], str] = lambda _host: "",
         command: tuple[str, ...] = AGENT,
         grace: float = 2.0,
@@ -83,7 +97,7 @@ class Tokens:
             authority: the PEM file of the CA, or what finds it by a cluster's id; `tls:` trusts only this.
             gate: a context around each login; the HSM is connected by then: an unreachable one blocks no login.
             hosts: connects to client hosts; None if there are none.
-            locate: finds the library of a cluster's token and checks that it serves the cluster, before a deadline.
+            locate: finds a library that serves the token's cluster before a deadline, and starts it.
             python_of: the Python that the settings of a client host name, or an empty text.
             command: starts an agent; module and lock file are appended.
             grace: seconds that an agent has to finish its last call before it is killed.
@@ -108,43 +122,54 @@ class Tokens:
             Unreachable: nobody answered in time, or it is not the HSM it should be.
             Denied: the login was refused; it is not tried again.
         """
-        setup = self._locate(replica, deadline)
-        address = parse_address(setup.replica.address)
         with ExitStack() as stack:
+            library = self._locate(replica, deadline, partial(self._start, login.user, deadline), stack)
+            with self._gate(library.replica, login, deadline):
+                self._log_in(library.token, login, library.replica, library.wanted)
+            yield library.token
+
+    def load(self, replica: Replica, deadline: float) -> None:
+        """Load and initialize the library as `open` does, and end it without a login."""
+        with ExitStack() as stack:
+            self._locate(replica, deadline, partial(self._start, "", deadline), stack)
+
+    def _start(self, user: str, deadline: float, setup: LibrarySetup, stack: ExitStack) -> StartedLibrary:
+        address = parse_address(setup.replica.address)
+        try:
             if setup.private_configuration:
-                token, wanted = self._start_for_one_cluster(setup, address, login, deadline, stack)
-            else:
-                token = stack.enter_context(self._started(setup, address, login, deadline))
-                wanted = _requested_token(address)
-            with self._gate(setup.replica, login, deadline):
-                self._log_in(token, login, setup.replica, wanted)
-            yield token
+                return self._start_for_one_cluster(setup, address, user, deadline, stack)
+            token = stack.enter_context(self._conversation(setup, address, user, deadline))
+        except DeviceError as error:
+            if not setup.replica.cluster_id:
+                raise
+            raise NotInitialized(error.what, error.why, error.hint, ckr=error.ckr) from error
+        return StartedLibrary(token, setup.replica, _requested_token(address))
 
     @contextmanager
-    def _started(self, setup: LibrarySetup, address: TokenAddress, login: Login, deadline: float) -> Iterator[Token]:
+    def _conversation(self, setup: LibrarySetup, address: TokenAddress, user: str, deadline: float) -> Iterator[Token]:
         """A conversation before its login."""
         with _errors_translated(setup.replica.name):
             channel = self._channel(address, setup.replica.cluster_id, deadline)
         with closing(channel):
-            token = Token(setup, login.user, channel, deadline, self._clock)
+            token = Token(setup, user, channel, deadline, self._clock)
             token.exchange_versions()
             yield token
 
     def _start_for_one_cluster(
-        self, setup: LibrarySetup, address: TokenAddress, login: Login, deadline: float, stack: ExitStack
-    ) -> tuple[Token, Mapping[str, str | int]]:
-        """Start a library that has several clusters with only the wanted one; returns which token to log in to."""
+        self, setup: LibrarySetup, address: TokenAddress, user: str, deadline: float, stack: ExitStack
+    ) -> StartedLibrary:
+        """Start a library that has several clusters with only the wanted one."""
         wanted = _requested_token(address)
         host_slots: Sequence[SlotInfo] = ()
         if "slot" in wanted:
-            with self._started(setup, address, login, deadline) as with_all_clusters:
+            with self._conversation(setup, address, user, deadline) as with_all_clusters:
                 host_slots = with_all_clusters.slots()
         private_address = with_variable(address, PRIVATE_CONFIGURATION, setup.private_configuration)
-        token = stack.enter_context(self._started(setup, private_address, login, deadline))
+        token = stack.enter_context(self._conversation(setup, private_address, user, deadline))
         own_slot = only_slot(setup.replica, token.slots())
         if "slot" in wanted:
             check_named_slot(setup.replica, int(wanted["slot"]), own_slot, host_slots)
-        return token, {**wanted, "slot": own_slot.slot_id}
+        return StartedLibrary(token, setup.replica, {**wanted, "slot": own_slot.slot_id})
 
     def _log_in(self, token: Token, login: Login, replica: Replica, wanted: Mapping[str, str | int]) -> None:
         """Log in with the PIN `user:password` of CloudHSM.

@@ -8,7 +8,11 @@ from hsmctl.base.errors import Unreachable
 _LIKE_RED_HAT = ("rhel", "almalinux", "centos", "ol", "rocky")
 
 
-class NoPython(Unreachable):
+class Unprepared(Unreachable):
+    """A client host lacks something that only hsmctl's key operations need, which is no fault of the host."""
+
+
+class NoPython(Unprepared):
     """A client host has no Python in which the agent can run."""
 
 

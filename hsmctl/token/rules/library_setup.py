@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.errors import DeviceError, Unreachable
 from hsmctl.base.settings.hints import config_unset, set_token_cluster
 from hsmctl.base.text_format import printable
 from hsmctl.token.rules.key_availability import NEEDED_HSMS
@@ -33,6 +33,10 @@ class LibrarySetup:
     def refuses_every_key(self) -> bool:
         """Whether the key availability check is on, and the cluster is known to have too few HSMs for it."""
         return self.checks_availability and self.hsms is not None and self.hsms < NEEDED_HSMS
+
+
+class NotInitialized(DeviceError):
+    """A cluster's library failed before the login, as it does when it reaches no HSM. Another host's may work."""
 
 
 class SlotInfo(NamedTuple):

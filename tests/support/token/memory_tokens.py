@@ -86,6 +86,10 @@ class FakeTokens:
         self.used: list[tuple[str, bytes]] = []
         """The keys that were used, as replica and label."""
 
+    def load(self, replica: Replica, deadline: float) -> None:
+        if replica.name in self.errors:
+            raise self.errors[replica.name]
+
     @contextmanager
     def open(self, replica: Replica, login: Login, deadline: float) -> Iterator[FakeToken]:
         if replica.name in self.errors:

@@ -1,0 +1,211 @@
+"""Chooses the client host for cloudhsm-cli or the PKCS#11 library: the first that serves the cluster and reaches it.
+
+The choice ends before any login, so neither a password nor a change is ever repeated on another host.
+"""
+
+from __future__ import annotations
+
+import queue
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from typing import Generic, TypeVar
+
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import Conflict, HsmctlError, TimedOut, Unreachable
+from hsmctl.host.rules.serving import SkippedHost
+from hsmctl.host.rules.skipped_hosts import skipped_host
+from hsmctl.host.skip_notices import SkipNotices
+
+T = TypeVar("T")
+HEAD_START_SECONDS = 6.0
+"""How long a host may be silent before the next is tried beside it. A slow host is never given up for a worse one."""
+_COSTLY_SECONDS = 2.0
+_POSTPONED_SECONDS = 30.0
+"""How long a host whose failure was costly is tried last: one command opens several sessions."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostSearch(Generic[T]):
+    """How one program is started on the hosts of a cluster."""
+
+    cluster_id: str
+    hosts: Sequence[str]
+    prepare: Callable[[str, ExitStack], Callable[[], T]]
+    """Checks that a host serves the cluster, and returns what connects from there. The stack closes what they open."""
+    none_serves: Callable[[Mapping[str, HsmctlError]], HsmctlError]
+    """Joins the errors of hosts of which none could be prepared."""
+
+
+@dataclass(eq=False)
+class _Attempt(Generic[T]):
+    """How far one host has come."""
+
+    host: str
+    began: float
+    resources: ExitStack = field(default_factory=ExitStack)
+    serves: bool = False
+    program: T | None = None
+    error: BaseException | None = None
+    decided: threading.Event = field(default_factory=threading.Event)
+
+    def run(self, search: HostSearch[T], news: queue.SimpleQueue[_Attempt[T] | None]) -> None:
+        """Report progress as None and the end as itself; then close whatever the search has not taken over."""
+        with self.resources:
+            try:
+                connect = search.prepare(self.host, self.resources)
+                self.serves = True
+                news.put(None)
+                self.program = connect()
+            except BaseException as error:  # noqa: BLE001 - raised again by the thread that searches
+                self.error = error
+            news.put(self)
+            self.decided.wait()
+
+
+@dataclass(frozen=True, slots=True)
+class _Failure:
+    """Why a host was not used."""
+
+    error: HsmctlError
+    serves: bool
+    seconds: float
+
+    @property
+    def ends_search(self) -> bool:
+        """Whether the operator must look first, as after a changed host key or a refused SSH login."""
+        return not self.serves and not isinstance(self.error, Unreachable | Conflict)
+
+
+class HostChoice:
+    """Searches the hosts of a context, and reports those that it had to skip. Several threads can use it."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        notices: SkipNotices,
+        remember: Callable[[str, str, str], None],
+        head_start: float = HEAD_START_SECONDS,
+    ) -> None:
+        """`remember` stores for a cluster and a host the sentence that the host is cut off from the HSMs."""
+        self._clock = clock
+        self._notices = notices
+        self._remember = remember
+        self._head_start = head_start
+        self._postponed: dict[tuple[str, str], tuple[float, _Failure]] = {}
+
+    def start(self, search: HostSearch[T], stack: ExitStack, skipped: list[SkippedHost] | None = None) -> T:
+        """Start the program on the first host that works; it stays open until `stack` is closed.
+
+        A caller that gives `skipped` gets the hosts that were tried in vain there, and shows them itself.
+
+        Raises:
+            HsmctlError: no host works. It is the error of one that serves the cluster, if any does.
+        """
+        postponed = self._postponed_failures(search)
+        failures: dict[str, _Failure] = {}
+        if len(search.hosts) == 1:
+            chosen = _try_alone(search, stack, failures)
+        else:
+            chosen = self._try_in_turn(
+                search, sorted(search.hosts, key=lambda host: host in postponed), stack, failures
+            )
+        passed_hosts = search.hosts[: search.hosts.index(chosen[0])] if chosen else search.hosts
+        skipped_hosts = _describe_failures(search, passed_hosts, postponed | failures)
+        if skipped is not None:
+            skipped += skipped_hosts
+        if chosen is None:
+            raise _final_error(search, failures)
+        used_host, program = chosen
+        self._postponed.pop((search.cluster_id, used_host), None)
+        for host in skipped_hosts:
+            if host.name in failures:
+                self._record_failure(search.cluster_id, host, failures[host.name], used_host)
+        self._notices.add(search.cluster_id, used_host, skipped_hosts, are_shown=skipped is not None)
+        return program
+
+    def _postponed_failures(self, search: HostSearch[T]) -> dict[str, _Failure]:
+        return {
+            host: failure
+            for (cluster_id, host), (until, failure) in self._postponed.copy().items()
+            if cluster_id == search.cluster_id and self._clock.monotonic() < until
+        }
+
+    def _record_failure(self, cluster_id: str, host: SkippedHost, failure: _Failure, used_host: str) -> None:
+        if failure.seconds >= _COSTLY_SECONDS:
+            self._postponed[cluster_id, host.name] = (self._clock.monotonic() + _POSTPONED_SECONDS, failure)
+        if host.is_cut_off:
+            self._remember(cluster_id, host.name, f"client {host.says}; {used_host} was used instead")
+
+    def _try_in_turn(
+        self, search: HostSearch[T], waiting_hosts: list[str], stack: ExitStack, failures: dict[str, _Failure]
+    ) -> tuple[str, T] | None:
+        """Return the host that connects first, with its program. Each begins when the last has failed or is silent."""
+        news: queue.SimpleQueue[_Attempt[T] | None] = queue.SimpleQueue()
+        running: list[_Attempt[T]] = []
+        with ExitStack() as decision:
+            while waiting_hosts or running:
+                if waiting_hosts and all(attempt.host in failures for attempt in running):
+                    running.append(_Attempt(waiting_hosts.pop(0), self._clock.monotonic()))
+                    decision.callback(running[-1].decided.set)
+                    threading.Thread(target=running[-1].run, args=(search, news), daemon=True).start()
+                try:
+                    ended = news.get(timeout=self._head_start if waiting_hosts else None)
+                except queue.Empty:
+                    silence = TimedOut(f"no answer within {self._head_start:.0f} s")
+                    failures[running[-1].host] = _Failure(silence, running[-1].serves, _COSTLY_SECONDS)
+                    continue
+                if ended is None:
+                    continue
+                running.remove(ended)
+                if ended.program is not None:
+                    stack.enter_context(ended.resources.pop_all())
+                    return ended.host, ended.program
+                if not isinstance(ended.error, HsmctlError):
+                    raise ended.error or AssertionError("an attempt ends with a program or an error")
+                failures[ended.host] = _Failure(ended.error, ended.serves, self._clock.monotonic() - ended.began)
+                if failures[ended.host].ends_search:
+                    waiting_hosts.clear()
+        return None
+
+
+def _try_alone(search: HostSearch[T], stack: ExitStack, failures: dict[str, _Failure]) -> tuple[str, T] | None:
+    """Return the only host with its program, which needs no thread."""
+    (host,) = search.hosts
+    try:
+        connect = search.prepare(host, stack)
+    except (Unreachable, Conflict) as error:
+        failures[host] = _Failure(error, serves=False, seconds=0.0)
+        return None
+    return host, connect()
+
+
+def _describe_failures(
+    search: HostSearch[T], hosts: Sequence[str], failures: Mapping[str, _Failure]
+) -> list[SkippedHost]:
+    described = (
+        skipped_host(
+            host,
+            search.cluster_id,
+            failures[host].error,
+            serves=failures[host].serves,
+            has_other_hosts=len(search.hosts) > 1,
+        )
+        for host in hosts
+        if host in failures
+    )
+    return list(filter(None, described))
+
+
+def _final_error(search: HostSearch[T], failures: Mapping[str, _Failure]) -> HsmctlError:
+    """Return the error of a search in which no host worked."""
+    serving_hosts = [host for host, failure in failures.items() if failure.serves]
+    if serving_hosts:
+        error = failures[serving_hosts[0]].error
+        reasons = "; ".join(f"{host}: {failure.error.why or failure.error}" for host, failure in failures.items())
+        return type(error)(f"no client host connects to {search.cluster_id}", reasons, error.hint)
+    for failure in failures.values():
+        if failure.ends_search:
+            return failure.error
+    return search.none_serves({host: failure.error for host, failure in failures.items()})

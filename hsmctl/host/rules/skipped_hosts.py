@@ -1,0 +1,33 @@
+"""What it means that a client host could not be used for a cluster."""
+
+from __future__ import annotations
+
+from hsmctl.base.command import Command
+from hsmctl.base.errors import DeviceError, HsmctlError, Unreachable
+from hsmctl.host.rules.client_check import DamagedConfiguration
+from hsmctl.host.rules.serving import NotServing, SkippedHost, configure_command
+from hsmctl.token.rules.agent_host import Unprepared
+
+
+def skipped_host(
+    name: str, cluster_id: str, error: HsmctlError, *, serves: bool, has_other_hosts: bool
+) -> SkippedHost | None:
+    """Judge the error of a host; None if the host belongs to another cluster."""
+    fix = Command("client check", name, cluster=cluster_id)
+    if isinstance(error, NotServing):
+        verdict = error.verdict
+        if verdict is None or verdict.other_clusters:
+            return None
+        if verdict.is_stranded:
+            fix = configure_command(cluster_id, name, has_other_hosts=has_other_hosts)
+        is_broken = verdict.is_stranded or verdict.is_unconfigured
+        says = f"{name} {verdict.why}"
+        return SkippedHost(name=name, says=says, is_stranded=verdict.is_stranded, is_broken=is_broken, fix=fix)
+    is_unprepared = isinstance(error, Unprepared)
+    if serves and isinstance(error, Unreachable | DeviceError) and not is_unprepared:
+        says = f"{name} did not connect to the HSMs ({error.why or error})"
+        return SkippedHost(name=name, says=says, is_broken=True, is_cut_off=True, fix=fix)
+    is_broken = (serves or isinstance(error, Unreachable | DamagedConfiguration)) and not is_unprepared
+    return SkippedHost(
+        name=name, says=f"{name} could not be asked ({error})", is_broken=is_broken, fix=error.hint or fix
+    )
