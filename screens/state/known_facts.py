@@ -81,9 +81,16 @@ class KnownFacts:
             checks=checks,
             finished_repairs=dict(self.repairs.finished),
             opened_at=fleet.opened_at or now,
-            problems={cluster_id: _shown(status, fleet, now) for cluster_id, status in statuses.items()},
+            problems={cluster_id: self._shown_problems(status, fleet, now) for cluster_id, status in statuses.items()},
             statuses={cluster_id: status for cluster_id, status in statuses.items() if cluster_id in self._read},
         )
+
+    def _shown_problems(self, status: ClusterStatus, fleet: FleetState, now: datetime) -> tuple[Problem, ...]:
+        """Return the problems, with the steps that were started here as running until their effect has been read."""
+        cluster_id = status.cluster.cluster_id
+        plans = [run.plan for run in fleet.unread_runs if run.plan.cluster_id == cluster_id]
+        problems = map(self.repairs.continue_list, status.problems)
+        return during_repairs(problems, now, plans, is_checking=cluster_id in fleet.step_checks)
 
     def _status(self, cluster: Cluster, fleet: FleetState, now: datetime) -> tuple[_Sources, ClusterStatus]:
         check = fleet.check(cluster)
@@ -132,13 +139,6 @@ def _was_missed(problem: Problem, check: SyncCheck) -> bool:
 
 def _serves(cluster: Cluster) -> bool:
     return cluster.state.in_service and bool(cluster.active_hsms)
-
-
-def _shown(status: ClusterStatus, fleet: FleetState, now: datetime) -> tuple[Problem, ...]:
-    """Return the problems, with the steps that were started here as running until their effect has been read."""
-    cluster_id = status.cluster.cluster_id
-    plans = [run.plan for run in fleet.unread_runs if run.plan.cluster_id == cluster_id]
-    return during_repairs(status.problems, now, plans, is_checking=cluster_id in fleet.step_checks)
 
 
 def _hold(cluster: Cluster, fleet: FleetState) -> Outcome[Hold | None]:

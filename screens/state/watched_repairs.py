@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
-from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.repair_list import FinishedRepair, Repair, finish_repair
+from hsmctl.sync.rules.repair_list import FinishedRepair, Repair, awaiting_release, finish_repair
+from hsmctl.sync.rules.situation import Situation
 
 
 class _OpenRepair(NamedTuple):
@@ -23,11 +25,19 @@ class WatchedRepairs:
         self.finished: dict[str, FinishedRepair] = {}
         """By cluster id."""
         self._open: dict[str, _OpenRepair] = {}
+        self._of_holds: dict[str, Repair] = {}
+
+    def continue_list(self, problem: Problem) -> Problem:
+        """Return the problem; a hold that is all that is left of a repair gets that repair's list."""
+        if problem.cause is Cause.HELD and (repair := self._of_holds.get(problem.identity.cluster)):
+            return replace(problem, repair=repair)
+        return problem
 
     def watch(self, status: ClusterStatus, now: datetime) -> None:
         """Follow a cluster's repair. None counts as finished while keys differ or an HSM has failed."""
         cluster_id = status.cluster.cluster_id
         watched = self._open.get(cluster_id)
+        self._of_holds.pop(cluster_id, None)
         problems = [problem for problem in status.problems if problem.topic in (StatusTopic.KEYS, StatusTopic.HSM)]
         for problem in problems:
             if problem.repair and problem.repair.title:
@@ -40,9 +50,17 @@ class WatchedRepairs:
             return
         if watched is None or status.facts is None or any(problem.about == watched.about for problem in problems):
             return
-        situation = status.facts.situation
+        hold = next((problem.repair for problem in status.problems if problem.cause is Cause.HELD), None)
+        self._end(watched, status.facts.situation, hold, now)
+
+    def _end(self, watched: _OpenRepair, situation: Situation, hold: Repair | None, now: datetime) -> None:
+        """End a repair whose problem is no longer listed, unless its hold or its last check is left."""
+        cluster_id = situation.cluster.cluster_id
         began = watched.repair.began or watched.first_seen
         if finished := finish_repair(watched.repair, situation, began, now):
+            if hold and (remainder := awaiting_release(watched.repair, finished, hold.due)):
+                self._of_holds[cluster_id] = remainder
+                return
             self.finished[cluster_id] = finished
         if finished or not watched.repair.is_hsm_removed(situation):  # a dismissed problem was not repaired
             del self._open[cluster_id]

@@ -58,6 +58,7 @@ async def test_what_agrees_is_reported_with_its_scope() -> None:
         await stage.sees("of payments, were", 'cluster-coverage is "full"')
         await stage.sees_line("? 3 keys", "of payments, not listed")
         await stage.sees_line(f"✓ {HSMS[0]}", "1a", " 5 ")
+        assert "key-1" not in stage.text
         await stage.press("a")
         await stage.sees_line("✓ key-1", "on every HSM")
 
@@ -93,7 +94,15 @@ async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp
         assert json.loads((tmp_path / "case.json").read_text())["verdict"] == "not in sync"
         made.consoles.cluster.keys, made.estate.keys = world().consoles.cluster.keys, {hsm: [5.0] for hsm in HSMS}
         await stage.press("f")
-        await stage.sees("PASSED", "● Release the hold")
+        await stage.sees("PASSED", "● 6  Release the hold")
+        assert stage.text.index("1  Block deletions") == place
+        made.clock.sleep(120)
+        stage.app.session.arming.arm()
+        await stage.enter("release copied")
+        await stage.sees("✓ 6  Release the hold", "– 7  Remove", "Repaired key-0 in 2 min: the sync check passed.")
+        assert stage.text.index("1  Block deletions") == place
+        await stage.press("1", "4")
+        await stage.misses("Repaired")
 
 
 async def test_a_client_host_that_is_gone_is_unknown_and_the_counts_stay() -> None:

@@ -29,7 +29,8 @@ def prepared(name: str) -> tuple[World, Connection, dict[str, Any]]:
 
 
 async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
-    _, connection, document = prepared("same-vpc")
+    world, connection, document = prepared("same-vpc")
+    world.consoles.cluster.addresses = tuple(hsm.address for hsm in cluster_of(document).hsms)
     async with staged(connection, (120, 40)) as stage:
         await stage.press("n")
         await stage.settle()

@@ -74,6 +74,11 @@ class Repair:
         return ""
 
     @property
+    def is_of_keys(self) -> bool:
+        """Whether it has the rows for a missing key, and not those for a failed HSM."""
+        return bool(self.subject) and self.subject not in self.faulty_ids
+
+    @property
     def awaits_last_check(self) -> bool:
         """Whether the HSM is replaced, and only the check of the result is left."""
         return bool(self.title) and self.current == _CHECK
@@ -99,7 +104,7 @@ class FinishedRepair(NamedTuple):
 def finish_repair(repair: Repair, situation: Situation, began: datetime, now: datetime) -> FinishedRepair | None:
     """Return the end of a repair whose problem is no longer listed; None unless it is shown to be solved."""
     is_removed = repair.is_hsm_removed(situation)
-    if len(repair.rows) <= _CHECK:  # that of a failed HSM, which ends with its removal
+    if not repair.is_of_keys:  # that of a failed HSM ends with its removal
         if not (is_removed and repair.rows[0].is_done):
             return None
         last_steps = {len(repair.rows) - 1: True}
@@ -117,6 +122,13 @@ def finish_repair(repair: Repair, situation: Situation, began: datetime, now: da
         RepairRow(row.title, last_steps.get(position, row.is_done)) for position, row in enumerate(repair.rows)
     )
     return FinishedRepair(repair.title, rows, f"Repaired {repair.subject} in {age(now, began)}: {result}.")
+
+
+def awaiting_release(repair: Repair, finished: FinishedRepair, release: NextStep) -> Repair | None:
+    """Return the list of a solved problem whose hold is left, as when AWS has copied the key; None if it set none."""
+    if not (repair.is_of_keys and repair.rows[_HOLD].is_done):
+        return None
+    return Repair(subject=repair.subject, rows=finished.rows, current=_RELEASE, due=release)
 
 
 def listed_steps(steps: Sequence[NextStep]) -> Repair | None:
