@@ -59,6 +59,7 @@ from hsmctl.posture.rules.judge import (
     worst_first,
 )
 from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
+from hsmctl.status.rules.drill_leftovers import is_being_tested
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.evidence_check import EvidenceChecks
@@ -168,6 +169,8 @@ class PostureChecks(Service):
         statuses = self.use(StatusChecks).look(
             StatusOptions(ids=options.ids, seconds=options.seconds * _SHARE_FOR_STATUS)
         )
+        if not options.ids:
+            statuses = tuple(status for status in statuses if not is_being_tested(status.cluster, self.clock.now()))
         account = self.account.caller().account
         read = self._read(statuses, needed, until)
         shared = read.pop(_ACCOUNT)

@@ -13,6 +13,7 @@ from hsmctl.connection import Connection, Service, is_stored
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
 from hsmctl.status.rules.key_check import needs_key_check
+from hsmctl.sync.check_sources import is_only_counted
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
@@ -54,7 +55,9 @@ class PeriodicSyncChecks(Service):
         clusters = [
             cluster
             for cluster in self.account.described(tuple(self.context.clusters))
-            if needs_key_check(cluster) and (only is None or cluster.cluster_id in only)
+            if needs_key_check(cluster)
+            and not is_only_counted(self.connection.context_of(cluster))
+            and (only is None or cluster.cluster_id in only)
         ]
         ages = {cluster.cluster_id: self._unchecked_for(cluster, every) for cluster in clusters}
         due = [cluster for cluster in clusters if ages[cluster.cluster_id] >= every]

@@ -29,8 +29,10 @@ from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
+from hsmctl.password.history import ReplacedPasswords
+from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.observation import Memory
+from hsmctl.state.rules.observation import Memory, Topic
 from hsmctl.status.client_reach import reach
 from hsmctl.status.new_hsms import new_hsms
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
@@ -38,7 +40,7 @@ from hsmctl.status.rules.starting import hsms_without_metrics
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_unread_work, once_each
 from hsmctl.status.unfinished import UnfinishedWorkFinder
-from hsmctl.sync.check_sources import required_users
+from hsmctl.sync.check_sources import is_only_counted, required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -158,6 +160,7 @@ class StatusChecks(Service):
                 actions=value_or(journal, _Journal((), {})).actions.get(cluster.cluster_id, EarlierActions()),
                 client_hosts=client_host_names(self.connection.context_of(cluster)),
                 has_client_hosts=has_client_host(self.connection.context_of(cluster)),
+                is_only_counted=is_only_counted(self.connection.context_of(cluster)),
                 price_per_hour=self.context.price_per_hour,
                 drills=_drills_of(cluster.cluster_id, drills),
                 **shared_facts,
@@ -168,6 +171,7 @@ class StatusChecks(Service):
 
     def _status(self, facts: Facts, options: StatusOptions, deadline: float) -> ClusterStatus:
         """Evaluate the facts. Only of HSMs without metrics it is asked whether they are new."""
+        facts = replace(facts, refused_passwords=self._refused_passwords(facts, deadline))
         status = cluster_status(facts, options.oldest_backup)
         silent = frozenset(hsm_id for problem in status.problems for hsm_id in hsms_without_metrics(problem, facts))
         if not silent:
@@ -178,6 +182,19 @@ class StatusChecks(Service):
         except Unreachable:
             return status
         return cluster_status(replace(facts, new_hsms=new_ids), options.oldest_backup)
+
+    def _refused_passwords(self, facts: Facts, deadline: float) -> dict[str, StoredPassword]:
+        """Look up where the settings now read the passwords that were refused; no password is read."""
+        cluster_id = facts.cluster.cluster_id
+        subjects = (problem.finding.subject for problem in facts.open_problems)
+        users = [subject.name for subject in subjects if subject.topic is Topic.LOGIN]
+
+        def look_up(user: str) -> StoredPassword:
+            source = self.connection.checking_source(cluster_id, user)
+            return self.use(ReplacedPasswords).stored_password(cluster_id, user, source)
+
+        outcomes = each(users, look_up, clock=self.clock, deadline=deadline)
+        return {user: outcome.value for user, outcome in outcomes if isinstance(outcome, Ok)}
 
     def stored(self, cluster_id: str) -> Outcome[Memory]:
         """What earlier commands stored about a cluster; AWS's other services are not asked."""

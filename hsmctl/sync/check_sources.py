@@ -83,6 +83,11 @@ def plain_levels(context: Context) -> frozenset[EvidenceLevel]:
     return frozenset({EvidenceLevel.CONTROL})
 
 
+def is_only_counted(context: Context) -> bool:
+    """Whether nothing leads to the HSMs of a cluster, and its settings accept that."""
+    return context.count_only and EvidenceLevel.HOST not in plain_levels(context)
+
+
 def _compares_tokens(context: Context, cluster_id: str | None) -> bool:
     """Whether the context has several tokens to compare, unless they all belong to other clusters than the named."""
     if len(context.tokens) < 2:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Protocol
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
@@ -24,7 +25,7 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.check_sources import Sources, choose_sources, required_users
+from hsmctl.sync.check_sources import Sources, choose_sources, is_only_counted, plain_levels, required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.replica_check import ReplicaChecks
@@ -35,7 +36,7 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge_par
 from hsmctl.sync.rules.history import past_comparison, past_evidence
 from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
 from hsmctl.sync.rules.request import Requirements, SyncRequest
-from hsmctl.sync.rules.required_keys import RequiredUsers
+from hsmctl.sync.rules.required_keys import RequiredUsers, offer_counting
 from hsmctl.sync.rules.result import (
     ComparisonResult,
     EvidenceResult,
@@ -351,8 +352,17 @@ class SyncChecks(Service):
         requirements: Requirements,
         deadline: float | None,
     ) -> EvidenceResult:
+        context = self.connection.context_of(cluster)
+        required = required_users(context)
+        if is_only_counted(context) and not host:
+            levels = plain_levels(context)
+            requirements = replace(requirements, listed_keys=False)
         report = self.check_cluster(cluster, levels, host, deadline)
-        return evidence_result(cluster, levels, report, requirements, self._required_users(cluster.cluster_id))
+        result = evidence_result(cluster, levels, report, requirements, required)
+        if result.report.problems and not (host or context.count_only or EvidenceLevel.HOST in plain_levels(context)):
+            section = own_section(self.context, cluster, self.account.described)
+            result = replace(result, report=offer_counting(result.report, section))
+        return result
 
     def _extend_time_limit(self, request: SyncRequest, seconds: float) -> None:
         """A command without --timeout starts with the shortest limit, which must not fail its requests to AWS."""

@@ -188,6 +188,7 @@ class ClusterSettings:
     count_only_users: tuple[str, ...]
     customer_ca: str | None
     clients: tuple[str, ...] | None
+    count_only: bool | None
     min_hsms: int | None
     min_azs: int | None
 
@@ -331,6 +332,7 @@ def _cluster(key: str, entry: ClusterEntry) -> ClusterSettings:
         count_only_users=entry.count_only_users,
         customer_ca=str(entry.customer_ca) if entry.customer_ca else None,
         clients=entry.clients,
+        count_only=entry.count_only,
         min_hsms=entry.min_hsms,
         min_azs=entry.min_azs,
     )

@@ -72,6 +72,8 @@ class Context:
     clients: tuple[ClientEntry, ...] = ()
     cluster: Mapping[str, ClusterEntry] = field(default_factory=dict)
     """What single clusters have of their own, by id or Name tag; `Connection.context_of` applies it."""
+    count_only: bool = False
+    """Whether the section of a cluster accepts AWS's counts as its check while it has no client host."""
     min_hsms: int | None = None
     """The fewest HSMs that a cluster is meant to have. Like `min_azs`, only its own section can set it."""
     min_azs: int | None = None

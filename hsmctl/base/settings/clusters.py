@@ -150,6 +150,7 @@ def _with_table(context: Context, entry: ClusterEntry) -> Context:
         count_only_users=(*context.count_only_users, *entry.count_only_users),
         customer_ca=entry.customer_ca or context.customer_ca,
         clients=clients,
+        count_only=bool(entry.count_only),
         min_hsms=entry.min_hsms,
         min_azs=entry.min_azs,
     )

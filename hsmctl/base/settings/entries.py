@@ -78,6 +78,7 @@ class ClusterEntry:
     customer_ca: Path | None = None
     clients: tuple[str, ...] | None = None
     """Names of the context's client hosts, in the order in which they are asked."""
+    count_only: bool | None = None
     min_hsms: int | None = None
     min_azs: int | None = None
 

@@ -115,6 +115,7 @@ CLUSTER_KEYS: Keys = {
     "count_only_users": Kind.TEXTS,
     "customer_ca": Kind.PATH,
     "clients": Kind.TEXTS,
+    "count_only": Kind.FLAG,
     "min_hsms": Kind.HSM_COUNT,
     "min_azs": Kind.HSM_COUNT,
 }

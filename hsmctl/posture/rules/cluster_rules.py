@@ -17,6 +17,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.hints import add_waiver
 from hsmctl.base.settings.repairs import customer_ca_hint
+from hsmctl.cluster.rules.intended_size import REDUNDANT, active_zones
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
@@ -194,12 +195,19 @@ def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
 
 def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
     """AV-02; `status` reports a single HSM as that, and not as a single zone."""
-    active = facts.cluster.active_hsms
+    cluster = facts.cluster
+    used_zones = active_zones(cluster)
+    if len(used_zones) == 1 and facts.size.zones < REDUNDANT:
+        yield not_applicable("the cluster is meant to be in one AZ")
+        return
     quiet = not_applicable("the cluster is not in use")
-    if len(active) == 1 and facts.cluster.state.in_service:
-        quiet = broken(f"the only active HSM is in {active[0].zone}")
-    found = from_status(StatusTopic.ZONES, quiet=quiet)(status, facts)
-    return (replace(each, fix=_more_hsms(facts.cluster, 1)) if each.outcome == "broken" else each for each in found)
+    if len(cluster.active_hsms) == 1 and cluster.state.in_service:
+        quiet = broken(f"the only active HSM is in {used_zones[0]}")
+    for observation in from_status(StatusTopic.ZONES, quiet=quiet)(status, facts):
+        if observation.outcome is PostureOutcome.BROKEN and len(used_zones) == 1:
+            yield replace(observation, fix=_more_hsms(cluster, 1))
+        else:
+            yield observation
 
 
 def _more_hsms(cluster: Cluster, left: int) -> str:
@@ -216,12 +224,19 @@ def _more_hsms(cluster: Cluster, left: int) -> str:
     return joined(" && ", commands)
 
 
-def zone_loss(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
-    """AV-08."""
+def zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
+    """AV-08 needs three HSMs in several AZs, so it does not apply to a cluster that is meant to be smaller."""
+    size = facts.size
+    is_meant_small = size.zones < REDUNDANT or (size.min_hsms is not None and size.hsms <= REDUNDANT)
     for zone, lost in Counter(hsm.zone for hsm in cluster.active_hsms).most_common(1):
         left = len(cluster.active_hsms) - lost
         says = f"if {zone} fails, {left} of {len(cluster.active_hsms)} active HSMs remain"
-        yield kept(says) if left > 1 else broken(says, zone, _more_hsms(cluster, 2))
+        if left > 1:
+            yield kept(says)
+        elif is_meant_small and size.is_met_by(cluster):
+            yield not_applicable(f"the cluster has its intended size; {says}")
+        else:
+            yield broken(says, zone, _more_hsms(cluster, 2))
 
 
 def client_hosts(hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts) -> Iterator[Observation]:

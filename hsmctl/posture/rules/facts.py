@@ -9,8 +9,9 @@ from datetime import datetime
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.key.rules.lint import LintResult
 from hsmctl.net.rules.cidr import Cidr
@@ -93,6 +94,18 @@ class ClusterFacts:
     """The result of `client check`, by host."""
     audit_entries: Outcome[Mapping[str, Sequence[AuditEntry]]] = _NOT_ASKED
     """The entries of the last day, by HSM."""
+
+    @property
+    def size(self) -> IntendedSize:
+        """The size by which `status` has judged the cluster."""
+        if isinstance(self.status, Ok) and self.status.value.facts:
+            return self.status.value.facts.size
+        return IntendedSize()
+
+    @property
+    def is_parked(self) -> bool:
+        """Whether `status` has found the cluster parked."""
+        return isinstance(self.status, Ok) and bool(self.status.value.facts and self.status.value.facts.parking)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -44,6 +44,8 @@ EVERY_RULE: Mapping[str, PostureRule] = {
     **{rule.rule_id: rule for rule in (*CLUSTER_RULES, *ACCESS_RULES, *IAM_RULES, *ACCOUNT_RULES)},
     **KEY_RULES,
 }
+_READ_FROM_HSMS = ("policies", "network", "keys")
+"""The facts that a cluster without HSMs does not have."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,7 +238,9 @@ def _judge_rules(
 def _observed(check: _Check, facts: ClusterFacts | AccountFacts) -> Iterator[Observation]:
     """What the check observes; a fact that could not be read is an unknown observation with the reason."""
     fact: Outcome[Any] | Any = getattr(facts, check.fact)
-    if isinstance(fact, Failed):
+    if check.fact in _READ_FROM_HSMS and isinstance(facts, ClusterFacts) and facts.is_parked:
+        yield not_applicable("the cluster is parked")
+    elif isinstance(fact, Failed):
         yield unknown(str(fact.error), fix=fact.error.hint)
     else:
         seen = tuple(check.judge(fact.value if isinstance(fact, Ok) else fact, facts))

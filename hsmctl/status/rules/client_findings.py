@@ -225,7 +225,9 @@ def of_availability(facts: Facts) -> Iterator[Problem]:
             fix=check_fix(facts, client),
         )
         if open_problem.standing is not Standing.OLD:
-            add_hsm = Command("hsm add", cluster=facts.cluster.cluster_id)
-            suggestion = Fix(command=add_hsm, says="turn the check off as client check shows, or add an HSM")
-            problem = replace(problem, severity=StatusSeverity.CRITICAL, suggestion=suggestion)
+            problem = replace(problem, severity=StatusSeverity.CRITICAL)
+            if facts.size.hsms > 1:
+                add_hsm = Command("hsm add", cluster=facts.cluster.cluster_id)
+                suggestion = Fix(command=add_hsm, says="turn the check off as client check shows, or add an HSM")
+                problem = replace(problem, suggestion=suggestion)
         yield problem

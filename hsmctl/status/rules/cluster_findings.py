@@ -114,6 +114,18 @@ def of_parking(cluster: Cluster, parking: Parking) -> Iterator[Problem]:
         yield replace(problem, severity=StatusSeverity.WARNING, cause=Cause.EXPIRY, brief="expires")
 
 
+def of_restore_test(cluster: Cluster) -> Problem:
+    """The only finding about the temporary cluster of a restore test, which judges that cluster itself."""
+    return Problem(
+        topic=StatusTopic.STATE,
+        severity=StatusSeverity.PENDING,
+        cause=Cause.RESTORE_TEST,
+        brief="restore test",
+        says=f"the temporary cluster of a restore test of {cluster.source_backup_id}; it is not checked",
+        suggestion=Fix(says="wait until the restore test deletes it"),
+    )
+
+
 def of_hsms(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
     """Findings about the states of HSMs, and how many of them work."""
     for hsm in cluster.hsms:

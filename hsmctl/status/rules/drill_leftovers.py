@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.aws.iam_policy import DRILL_TAG
@@ -16,6 +17,13 @@ TAG = DRILL_TAG
 SOURCE_TAG = f"{DRILL_TAG}-of"
 TEMPORARY = "temporary_cluster"
 """The result with the new cluster's id. It is not `cluster_id`, so that the operation keeps its target."""
+LONGEST_DRILL = timedelta(hours=3)
+"""A younger temporary cluster may belong to a drill that another machine is running."""
+
+
+def is_being_tested(cluster: Cluster, now: datetime) -> bool:
+    """Whether a restore test may still be using this temporary cluster, so that no check judges it."""
+    return cluster.is_temporary and cluster.created is not None and now - cluster.created <= LONGEST_DRILL
 
 
 def own_backups(backups: Iterable[Backup], temporary: str, restored: str) -> list[Backup]:

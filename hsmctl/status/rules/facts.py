@@ -18,6 +18,7 @@ from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.parking import Parking, find_parking
 from hsmctl.cluster.rules.past_drills import PastDrill
+from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.rules.observation import RECENT, Memory, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.status.rules.problem import Problem
@@ -91,6 +92,10 @@ class Facts:
     client_hosts: tuple[str, ...] = ()
     """Those of the clients on which hsmctl can run programs."""
     has_client_hosts: bool = False
+    is_only_counted: bool = False
+    """Whether it has no client host, and its settings accept that."""
+    refused_passwords: Mapping[str, StoredPassword] = field(default_factory=dict)
+    """By user, where today's settings read a password that an earlier check found refused."""
     price_per_hour: Decimal | None = None
     actions: EarlierActions = field(default_factory=EarlierActions)
     unhealthy: Outcome[Samples] | None = None

@@ -19,8 +19,12 @@ _TOPICS = (StatusTopic.KEYS, StatusTopic.USERS)
 
 
 def needs_key_check(cluster: Cluster) -> bool:
-    """Whether it has HSMs whose keys can differ."""
-    return has_keys(cluster) and len(cluster.active_hsms) > 1
+    """Whether it has HSMs whose keys can differ, and is meant to last."""
+    return has_keys(cluster) and len(cluster.active_hsms) > 1 and not cluster.is_temporary
+
+
+def _is_only_counted(status: ClusterStatus) -> bool:
+    return status.facts is not None and status.facts.is_only_counted
 
 
 def keys_listed_at(status: ClusterStatus) -> datetime | None:
@@ -44,7 +48,7 @@ def _unlisted_users(status: ClusterStatus) -> list[str]:
 
 def key_check_age(status: ClusterStatus) -> timedelta | None:
     """The time since then; zero for a cluster that needs no check."""
-    if not needs_key_check(status.cluster):
+    if not needs_key_check(status.cluster) or _is_only_counted(status):
         return timedelta()
     if status.facts and (listed_at := keys_listed_at(status)):
         return max(timedelta(), status.facts.at - listed_at)

@@ -78,6 +78,7 @@ class Cause(StrEnum):
     NOT_USED = "not-used"
     """Nothing is wrong, because the cluster does not use the feature."""
     PARKED = "parked"
+    RESTORE_TEST = "restore-test"
     UNREAD = "unread"
     SLOW = "slow"
     STATE = "state"

@@ -10,7 +10,7 @@ from hsmctl.base.fix import NO_FIX
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
+from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction, password_step
 from hsmctl.sync.rules.evidence.observed import MOST_DETAILED
 from hsmctl.sync.rules.next_steps import (
     Steps,
@@ -29,6 +29,7 @@ from hsmctl.sync.rules.situation import Situation
 def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
     """The problems with their steps. That of a hold depends on the others."""
     situation = facts.situation
+    problems = [_with_password_step(problem, facts) for problem in problems]
     findings = iter(with_next_steps([problem.details for problem in problems if problem.details], situation))
     advised: list[Problem] = []
     for problem in problems:
@@ -43,6 +44,24 @@ def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
         _with_steps(problem, (hold_step(situation, key_steps),)) if problem.cause is Cause.HELD else problem
         for problem in advised
     ]
+
+
+def _with_password_step(problem: Problem, facts: Facts) -> Problem:
+    """Derive the step for a refused password from today's settings. Only a check clears it, so that comes last."""
+    finding = problem.details
+    if problem.cause is not Cause.LOGIN_REFUSED or finding is None or len(finding.steps) < 2:
+        return problem
+    earlier, *_, check = finding.steps
+    stored = facts.refused_passwords.get(finding.listed_by)
+    if stored and stored.fix.command:
+        finding = replace(finding, steps=(password_step(stored), check))
+    elif stored and earlier.command:
+        effect = "Its keys were not checked. The source of its password has changed since."
+        finding = replace(finding, effect=effect, steps=(check,))
+    elif not earlier.command:  # whether the operator has stored another password is not known here
+        by_hand = replace(earlier, says=earlier.says + "; then check again.", command=check.command)
+        finding = replace(finding, steps=(by_hand,))
+    return replace(problem, details=finding)
 
 
 def with_resumption(problem: Problem, operation_id: str) -> Problem:

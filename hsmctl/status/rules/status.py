@@ -23,10 +23,12 @@ from hsmctl.status.rules.cluster_findings import (
     continue_as_begun,
     of_hsms,
     of_parking,
+    of_restore_test,
     of_state,
     of_type,
     of_zones,
 )
+from hsmctl.status.rules.drill_leftovers import is_being_tested
 from hsmctl.status.rules.fact_findings import (
     of_backup,
     of_capacity,
@@ -136,6 +138,9 @@ def exit_code(
 def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     """All findings. Within one severity, their order here is the order in which they are shown."""
     cluster = facts.cluster
+    if is_being_tested(cluster, facts.at):
+        yield of_restore_test(cluster)
+        return
     stored = list(of_open_problems(facts))
     paths = _from(facts.reach, StatusTopic.REACH, "reach", partial(of_reach, cluster.cluster_id))
     clients = [*of_probes(facts), *of_addresses(facts)]

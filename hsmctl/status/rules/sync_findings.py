@@ -199,7 +199,7 @@ def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]
         gap = from_details(problem.finding.details)
         if gap and problem.standing is Standing.OLD and not (facts.clients and facts.cluster.hsms):
             continue  # the host or the HSMs that it could not read are gone
-        if gap and facts.parking:
+        if gap and (facts.parking or facts.is_only_counted):
             continue  # there is nothing to read
         which = "last" if problem.found_in is last else "earlier"
         result = replace(

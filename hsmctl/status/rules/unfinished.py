@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 from decimal import Decimal
 from enum import StrEnum
 
@@ -15,12 +15,9 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import clipped, counted
 from hsmctl.change.rules.operation import Operation
-from hsmctl.status.rules.drill_leftovers import drill_of
+from hsmctl.status.rules.drill_leftovers import LONGEST_DRILL, drill_of
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.status import ClusterStatus
-
-_LONGEST_DRILL = timedelta(hours=3)
-"""A younger temporary cluster may belong to a drill that another machine is running."""
 
 
 class WorkState(StrEnum):
@@ -117,7 +114,7 @@ def work_problems(statuses: Sequence[ClusterStatus], all_work: Sequence[Unfinish
 def _outlived_its_drill(cluster: Cluster, now: datetime) -> bool:
     if cluster.created is None or not cluster.source_backup_id or cluster.state is ClusterState.DELETED:
         return False
-    return now - cluster.created > _LONGEST_DRILL
+    return now - cluster.created > LONGEST_DRILL
 
 
 def once_each(all_work: Iterable[UnfinishedWork], listed_ids: set[str]) -> tuple[UnfinishedWork, ...]:

@@ -29,6 +29,8 @@ from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.verdict import SyncVerdict
 
+_COUNTS_SHOW = "Counts show a key that an HSM lacks, but not one that differs."
+
 
 @dataclass(frozen=True, slots=True)
 class RequiredUsers:
@@ -88,9 +90,8 @@ def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFind
     users = [other.user for other in scope.missing]
     fixes = [Fix.of_hint(other.fix) for other in scope.unlisted if other.user == users[0] and other.fix]
     steps = [NextStep(StepAction.REPAIR, "", fix.says, fix.command, due=True) for fix in fixes]
-    says = "Counts show a key that an HSM lacks, but not one that differs."
     accept = accept_command(users, required.section)
-    steps.append(NextStep(StepAction.REPAIR, "Accept a comparison by count", says, accept, due=True))
+    steps.append(NextStep(StepAction.REPAIR, "Accept a comparison by count", _COUNTS_SHOW, accept, due=True))
     return replace(_gap(why_unaccepted(users)), steps=tuple(steps))
 
 
@@ -105,6 +106,16 @@ def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageRep
     if gap is None or settled_exit(report) is not ExitCode.OK:
         return report
     return replace(report, findings=(gap, *report.findings), verdict=SyncVerdict.INCOMPLETE)
+
+
+def offer_counting(report: CoverageReport, section: ClusterSection) -> CoverageReport:
+    """Add the step that accepts the lack of a client host, if that is the worst finding."""
+    worst, *others = report.findings
+    if worst.kind is not EvidenceKind.CONNECTION or worst.source is EvidenceLevel.CONTROL:
+        return report
+    title = "Accept a comparison by count while the cluster has no client host"
+    step = NextStep(StepAction.REPAIR, title, _COUNTS_SHOW, section.command({"count_only": "true"}), due=True)
+    return replace(report, findings=(replace(worst, steps=(*worst.steps, step)), *others))
 
 
 def settled_exit(report: CoverageReport) -> ExitCode:
