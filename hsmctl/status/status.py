@@ -29,7 +29,7 @@ from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
-from hsmctl.password.history import ReplacedPasswords
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Memory, Topic
@@ -191,7 +191,7 @@ class StatusChecks(Service):
 
         def look_up(user: str) -> StoredPassword:
             source = self.connection.checking_source(cluster_id, user)
-            return self.use(ReplacedPasswords).stored_password(cluster_id, user, source)
+            return self.use(PasswordPlaces).stored_password(facts.cluster, user, source)
 
         outcomes = each(users, look_up, clock=self.clock, deadline=deadline)
         return {user: outcome.value for user, outcome in outcomes if isinstance(outcome, Ok)}

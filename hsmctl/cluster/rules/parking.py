@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.intended_size import IntendedSize
@@ -58,12 +58,12 @@ def find_parking(
 
     `backups` is None if they were not read.
     """
-    if cluster.state is not ClusterState.ACTIVE:
+    if cluster.state is not ClusterState.ACTIVE or any(hsm.state not in _WITHOUT_KEYS for hsm in cluster.hsms):
         return None
     if size.min_hsms is None:
         is_parked = _is_parked_by_hsmctl(cluster, operations, backups or ())
     else:
-        is_parked = size.min_hsms == 0 and all(hsm.state in _WITHOUT_KEYS for hsm in cluster.hsms)
+        is_parked = size.min_hsms == 0
     if not is_parked:
         return None
     if backups is None:
@@ -97,7 +97,9 @@ def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], back
     A later backup means that the cluster has had HSMs again, and that something else removed them.
     """
     parking, later_operations = _last_parking(cluster, operations)
-    if parking is None or existing_hsms(cluster) or _creations(later_operations):
+    if existing_hsms(cluster):  # it stays parked while its first HSM is being created
+        later_operations = [later for later in later_operations if later.state is not OperationState.OPEN]
+    if parking is None or _creations(later_operations):
         return False
     backup = next((candidate for candidate in backups if candidate.backup_id == parking.found.get("backup_id")), None)
     if backup is None or backup.state not in _RESTORABLE:

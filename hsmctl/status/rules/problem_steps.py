@@ -54,7 +54,7 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     earlier, *_, check = finding.steps
     stored = facts.refused_passwords.get(finding.listed_by)
     if stored and stored.fix.command:
-        finding = replace(finding, steps=(password_step(stored), check))
+        finding = replace(finding, steps=(replace(password_step(stored), title=earlier.title), check))
     elif stored and earlier.command:
         effect = "Its keys were not checked. The source of its password has changed since."
         finding = replace(finding, effect=effect, steps=(check,))
