@@ -28,9 +28,9 @@ from hsmctl.cli.verb import Noun, Shared, Verb
 if TYPE_CHECKING:
     from hsmctl.connection import Connection
 
-_OURS = frozenset({"dry_run", "confirm", "break_glass", "save", "update_clients", "allow_stale_clients"})
+_OURS = frozenset({"dry_run", "confirm", "break_glass", "save", "update_clients", "allow_stale_clients", "only_host"})
 """Options that a form leaves out: the UI confirms plans in its own window, which also asks about client hosts,
-and allows changes with `:arm`."""
+and allows changes with `:arm`. Its screens share one connection, which a form must not tie to one host."""
 
 
 def form(path: Sequence[str]) -> Form:

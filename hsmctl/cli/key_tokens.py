@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.settings.clients import client_host_names
 from hsmctl.cli.session import Session
 from hsmctl.token.replicas import missing_setting, no_token_error
 from hsmctl.token.rules.replica import Replica
@@ -21,6 +26,34 @@ def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tu
     if session.reads_once:
         account.described()  # the check of the library needs all clusters, and this answer has the named one too
     return session.connection.key_replicas(account.only(cluster_id), user)
+
+
+def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user: str) -> tuple[Replica, ...]:
+    """Send all work of this command on the replicas' cluster through one client host; returns the tokens there.
+
+    Raises:
+        Conflict: the context has no such host.
+        UsageError: no replica is on the host, and they do not belong to one cluster.
+    """
+    connection = session.connection
+    hosts = client_host_names(connection.context)
+    if host not in hosts:
+        raise Conflict(
+            f"no client host {host}",
+            f"the context has: {', '.join(hosts) or 'none'}",
+            Command("client list", cluster=None),
+        )
+    entry_names = {entry.name for entry in connection.context.tokens if entry.is_on(host)}
+    usable = tuple(replica for replica in replicas if replica.name in entry_names or replica.is_cli_only)
+    cluster_ids = {replica.cluster_id or replica.expected_cluster for replica in usable or replicas} - {""}
+    connection.named_hosts.update(dict.fromkeys(cluster_ids, host))
+    if usable:
+        return usable
+    if len(cluster_ids) != 1:
+        raise UsageError(
+            f"cannot use --client {host}", "the token is not on that host", "name a cluster with --cluster"
+        )
+    return connection.key_replicas(connection.account.anywhere(cluster_ids.pop()), user)
 
 
 def token_or_cluster(session: Session, name: str) -> str:

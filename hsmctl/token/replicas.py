@@ -84,7 +84,7 @@ def cluster_tokens(context: Context, cluster_id: str, host: str | None = None) -
     """
     replicas = []
     for entry in context.tokens:
-        if host and host != (entry.host or "local"):
+        if host and not entry.is_on(host):
             continue
         if entry.cluster == cluster_id:
             replicas.append(entry_replica(entry))

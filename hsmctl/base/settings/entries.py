@@ -33,6 +33,10 @@ class TokenEntry:
     user: str = ""
     password: Source | None = None
 
+    def is_on(self, client: str) -> bool:
+        """Say whether its library is on this client host; that of an entry without `host` is on `local`."""
+        return client == (self.host or "local")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientEntry:

@@ -16,8 +16,8 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token
 from hsmctl.base.text_format import printable, some
-from hsmctl.cli.key_tokens import key_replicas, token_or_cluster
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, crypto_user_option, timeout_option
+from hsmctl.cli.key_tokens import key_replicas, token_or_cluster, use_only_host
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session, named
 from hsmctl.token.replicas import as_crypto_user, cluster_tokens, missing_setting
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
@@ -46,6 +46,8 @@ class TokenChoice:
     """False for a command that cloudhsm-cli can do alone."""
     user: str = ""
     """The crypto user who logs in instead of the token's or the cluster's."""
+    client: str | None = None
+    """The only client host that may be used."""
     used: list[Replica] = field(default_factory=list, compare=False)
     """The tokens that hsmctl chose for the command; the last one counts."""
 
@@ -190,11 +192,20 @@ class TokenChoice:
         if wanted and wanted.startswith(SCHEME) and self._means_any_cluster(Uri.parse(wanted)):
             wanted = None
         if wanted is not None:
-            return as_crypto_user(self._named(wanted), self.user)
-        replicas = self._through_cli() or key_replicas(self.session, self.cluster, self.user)
+            return as_crypto_user(self._on_client(self._named(wanted)), self.user)
+        replicas = self._on_client(self._through_cli() or key_replicas(self.session, self.cluster, self.user))
         if self.cluster is None and not self.used:
             self.used.extend(replicas[:1])
         return as_crypto_user(replicas, self.user)
+
+    def _on_client(self, replicas: tuple[Replica, ...]) -> tuple[Replica, ...]:
+        """Narrow the replicas to the host of --client."""
+        if self.client is None or not replicas:
+            return replicas
+        on_host = use_only_host(self.session, self.client, replicas, self.user)
+        if self.name == replicas[0].name and replicas[0] not in on_host:
+            raise UsageError(f"cannot use --client {self.client}", f"{self.name} is not on that host", "leave out --on")
+        return on_host
 
     def _means_any_cluster(self, uri: Uri) -> bool:
         """Whether a URI has only the label of every cluster's token, where the command works on a cluster anyway."""
@@ -222,10 +233,7 @@ class TokenChoice:
         name = token_or_cluster(session, name)
         if not is_id(name) and any(client.name == name for client in context.clients):
             raise Conflict(
-                f"no HSM or token {name}",
-                f"{name} is a client host, and key commands use the first one that serves the cluster",
-                f"leave out --on; to use {name}, put it first among the clients in the file that this shows: "
-                + Command("config path", cluster=None),
+                f"no HSM or token {name}", f"{name} is a client host", f"use --client {name} instead of --on"
             )
         if is_id(name) and self.cluster in (None, name):
             return key_replicas(session, name, self.user)
@@ -254,7 +262,7 @@ class TokenChoice:
             return (*connection.token_replicas(), *self.replicas())
         implied = []
         is_selected = self.name or self.cluster or context.tokens or context.conveniences.hsms_are_tokens
-        if context.clients and not is_selected:
+        if context.clients and not (is_selected or self.client):
             for cluster in self.session.account().clusters():
                 missing = missing_setting(connection.context_of(cluster), self.user)
                 if cluster.state.in_service and not missing:
@@ -269,7 +277,7 @@ class TokenChoice:
         """
         first = self.single_token(uri)
         # Only the HSMs of one cluster hold the same keys; the tokens of a context are unrelated.
-        if self.name is None or not first[0].cluster_id or first[0].is_implied:
+        if self.name is None or self.client or not first[0].cluster_id or first[0].is_implied:
             return first
         cluster_id = first[0].cluster_id
         cluster = cluster_id if self.session.connection.context.conveniences.hsms_are_tokens else self.cluster
@@ -350,15 +358,32 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
 
     @functools.wraps(function)
     def call(
-        session: Session, *, cluster: str | None, on: str | None, crypto_user: str, deadline: float, **typed: object
+        session: Session,
+        *,
+        cluster: str | None,
+        on: str | None,
+        only_host: str | None,
+        crypto_user: str,
+        deadline: float,
+        **typed: object,
     ) -> int:
-        choice = TokenChoice(session=session, cluster=cluster, name=on, user=crypto_user, time_limit=deadline)
+        choice = TokenChoice(
+            session=session, cluster=cluster, name=on, client=only_host, user=crypto_user, time_limit=deadline
+        )
         with choice.hints_completed(), choice.owner_named(), choice.quorum_explained(), choice.token_named():
             return function(session, choice=choice, **typed)
 
     for option in (
         timeout_option("30s"),
         crypto_user_option,
+        click.option(
+            "--client",
+            "only_host",
+            cls=Rare,
+            type=Completed("client"),
+            metavar="NAME",
+            help="Client host to use. Default: the first that reaches the cluster.",
+        ),
         click.option(
             "--on",
             type=Completed("replica"),
