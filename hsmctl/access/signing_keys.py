@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from hsmctl.access.io.signing_key_file import BITS, open_key_file
 from hsmctl.aws.cluster import is_id
@@ -12,12 +14,15 @@ from hsmctl.base.secret import Secret
 from hsmctl.connection import Service
 from hsmctl.host.approval import SigningKey
 from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.refusals import WeakHash
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.signatures import KeySignatures
+from hsmctl.token.rules.algorithms import fitting_hash
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
 
+_logger = logging.getLogger(__name__)
 _SECONDS = 60.0
 """The time limit for one signature, including connection and login."""
 
@@ -60,11 +65,21 @@ class SigningKeyOpener(Service):
 
         algorithm = "ecdsa" if is_ec else "rsa-pkcs"
 
-        def sign(digest: bytes) -> bytes:
-            options = SignatureOptions(algorithm=algorithm, der=is_ec, prehashed=True)
-            return self.use(KeySignatures).sign((replica,), name, [digest], options, seconds=_SECONDS).signature
+        def sign(data: bytes, digest: str = "sha256", *, prehashed: bool = False) -> bytes:
+            options = SignatureOptions(algorithm=algorithm, digest=digest, der=is_ec, prehashed=prehashed)
+            return self.use(KeySignatures).sign((replica,), name, [data], options, seconds=_SECONDS).signature
 
-        return SigningKey(public_pem.decode(), sign)
+        def sign_data(data: bytes) -> bytes:
+            """Recipients verify with SHA-256, so another hash is used only where that is refused."""
+            try:
+                return sign(data)
+            except WeakHash:
+                digest = fitting_hash(key.curve)
+                signature = sign(data, digest)
+            _logger.warning("sha256 was refused for this %s key; verify with openssl dgst -%s", key.curve, digest)
+            return signature
+
+        return SigningKey(public_pem.decode(), partial(sign, prehashed=True), sign_data)
 
     def _token(self, uri: Uri) -> Replica:
         tokens = self._tokens()

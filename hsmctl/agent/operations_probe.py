@@ -15,6 +15,7 @@ from hsmctl.agent.operations_create import CURVES, absent_uses, derived_defaults
 from hsmctl.agent.operations_mechanism import offers, prepare_mechanism
 from hsmctl.agent.operations_token import ckr_of, open_session
 from hsmctl.agent.operations_use import use_key, verify_with
+from hsmctl.agent.proof import ecdsa_input
 
 if TYPE_CHECKING:
     import pkcs11
@@ -145,7 +146,7 @@ def _with_curve(token: pkcs11.Session, curve: str) -> Iterator[Try]:
     if pair is None:
         return
     public, private = pair
-    yield "ECDSA", curve, lambda: _signs(private, public, {"name": "ECDSA"})
+    yield "ECDSA", curve, lambda: _signs(private, public, {"name": "ECDSA"}, ecdsa_input(_DATA, CURVES[curve].hex()))
     point = public[Attribute.EC_POINT].hex()
     yield "ECDH1_DERIVE", curve, lambda: _derives(private, point)
 
@@ -172,9 +173,9 @@ def _wraps(module: Module, key: Any, name: str) -> bool:  # noqa: ANN401 - pytho
     return bool(module.direct.wrap(key.session.handle, how.packed(), key.handle, key.handle))
 
 
-def _signs(key: Any, public: Any, mechanism: Mapping[str, Any]) -> bool:  # noqa: ANN401 - python-pkcs11's keys
-    signature = key.sign(_DATA, **prepare_mechanism(mechanism).arguments)
-    return verify_with(public, prepare_mechanism(mechanism), _DATA, signature)
+def _signs(key: Any, public: Any, mechanism: Mapping[str, Any], data: bytes = _DATA) -> bool:  # noqa: ANN401 - python-pkcs11's keys
+    signature = key.sign(data, **prepare_mechanism(mechanism).arguments)
+    return verify_with(public, prepare_mechanism(mechanism), data, signature)
 
 
 def _derives(private: Any, point: str) -> bool:  # noqa: ANN401 - python-pkcs11's key

@@ -59,6 +59,14 @@ def challenge(nonce: bytes, name: Name) -> bytes:
     return hashlib.sha256(b"hsmctl proof v1" + nonce + identity).digest()
 
 
+def ecdsa_input(digest: bytes, ec_params: str | None) -> bytes:
+    """A digest of 32 bytes, hashed again for a stronger curve: in FIPS mode, CloudHSM refuses one that is weaker."""
+    stronger_hash = {"06052b81040022": "sha384", "06052b81040023": "sha512"}.get(ec_params or "")  # P-384, P-521
+    if stronger_hash:
+        return hashlib.new(stronger_hash, digest).digest()
+    return digest
+
+
 class _Way(NamedTuple):
     """A mechanism with which a key can prove itself."""
 
@@ -173,6 +181,8 @@ class _Prover:
             return self._prove_by_wrapping(way.mechanism, handle, given)
         if way.function == "C_Decrypt" and key["key_type"] == _RSA:
             return self._prove_by_decrypting(way.mechanism, handle, given)
+        if way.mechanism == _ECDSA:
+            given = ecdsa_input(given, key["ec_params"])
         return self._use_key(way.function, _Field.of(way.mechanism), handle, given)
 
     def _use_key(self, function: str, mechanism: _Field, handle: int, data: bytes) -> bytes:

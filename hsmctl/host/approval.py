@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -29,6 +30,14 @@ class SigningKey:
     """PEM."""
     sign: Callable[[bytes], bytes]
     """Signs a SHA-256 digest with RSA PKCS#1 v1.5, or with ECDSA in ASN.1."""
+    sign_data: Callable[[bytes], bytes] | None = None
+    """Hashes data and signs it, for a key whose HSM may demand another hash."""
+
+    def sign_document(self, data: bytes) -> bytes:
+        """The detached signature of a report or manifest."""
+        if self.sign_data:
+            return self.sign_data(data)
+        return self.sign(hashlib.sha256(data).digest())
 
 
 @dataclass(frozen=True, kw_only=True)

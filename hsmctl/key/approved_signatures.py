@@ -14,6 +14,7 @@ from hsmctl.host.rules.user import Role
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import verified
 from hsmctl.key.key_pairs import known_public_key, reported_public_key
+from hsmctl.key.refusals import weak_hash_named
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.rules.cli_key_words import sign_words
 from hsmctl.key.rules.share_checks import key_approvers
@@ -92,7 +93,8 @@ class ApprovedSignatures(Service):
                 key_reference=report.reference,
             )
             approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
-            signature = session.sign(words, report.reference, signed_input, approval)
+            with weak_hash_named(key, signing.hash):
+                signature = session.sign(words, report.reference, signed_input, approval)
         warning = ""
         if not public_key:
             warning = f"the signature was not verified, because the public key of {key.identity} is not visible"

@@ -19,9 +19,9 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.key.io.certificates import certified_key
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import load_public_key, public_values, signed_by
-from hsmctl.key.refusals import explained_use
+from hsmctl.key.refusals import explained_use, weak_hash_named
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.algorithms import signature_input, signing_method
+from hsmctl.token.rules.algorithms import fitting_hash, signature_input, signing_method
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Sign
 from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, group_of, group_pairs, may_be_pair
@@ -128,7 +128,7 @@ def signer(token: Token, private: Key) -> Sign:
             token_input = data
         else:
             token_input = signature_input(signing, [data], prehashed=False)
-        with explained_use(token, "sign", private, signing.mechanism):
+        with weak_hash_named(private, signing.hash), explained_use(token, "sign", private, signing.mechanism):
             signature = token.uses.use("sign", private, signing.mechanism, token_input).data
         if signing.algorithm == "ecdsa":
             return KeyFormats().der_signature(signature)
@@ -167,9 +167,10 @@ def _proved(token: Token, private: Key, candidates: Iterable[bytes]) -> bytes:
         return b""
     candidates = chain([first], candidates)
     data = b"hsmctl key pair test " + secrets.token_bytes(32)
-    signature = signer(token, private)(data, "", "sha256")
+    digest = fitting_hash(private.curve)
+    signature = signer(token, private)(data, "", digest)
     for candidate in candidates:
-        if signed_by(load_der_public_key(candidate), data, signature, "sha256"):
+        if signed_by(load_der_public_key(candidate), data, signature, digest):
             return candidate
     return b""
 

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.algorithms import fitting_hash, is_weak_hash
 from hsmctl.token.rules.cloudhsm import PKCS1_IN_FIPS
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_purpose import USES, attributes_for, purposes_of
@@ -29,6 +30,23 @@ _NO_CURVE = ("CKR_CURVE_NOT_SUPPORTED", "CKR_DOMAIN_PARAMS_INVALID")
 _CURVES = Command("token doctor", cluster=SAME_CLUSTER) + " tests each curve"
 _Cause = tuple[str, str]
 """Why, and the next step."""
+
+
+class WeakHash(DeviceError):
+    """A signature was refused, probably because its hash is weaker than the key."""
+
+
+@contextmanager
+def weak_hash_named(key: Key, digest: str) -> Iterator[None]:
+    """Name the hash that fits the key if a signature with a weaker one fails; errors of cloudhsm-cli have no `ckr`."""
+    try:
+        yield
+    except DeviceError as error:
+        if error.ckr not in ("", "CKR_FUNCTION_FAILED", "CKR_MECHANISM_INVALID") or not is_weak_hash(key, digest):
+            raise
+        why = f"{digest} is weaker than {key.curve}, which CloudHSM refuses in FIPS mode ({error.ckr or error.why})"
+        fix = f"use --hash {fitting_hash(key.curve)}, and verify with the same hash"
+        raise WeakHash(f"cannot sign with {key.identity}", why, fix, ckr=error.ckr) from error
 
 
 @contextmanager

@@ -44,7 +44,6 @@ from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.rules.labels import public_label_like
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.key.rules.rotation_checks import (
-    FREE_LABELS,
     SAME_USERS,
     FreeLabelsInputs,
     SameUsersInputs,
@@ -178,7 +177,8 @@ class KeyRotation(Service):
         identities = new_identities(spec_of_inputs(create.inputs))
         new_labels = {identity: labels.get(identity.object_class, old.label) for identity in identities}
         take_over = [_rename_step(create, identity, label, scope.bundle) for identity, label in new_labels.items()]
-        take_over[0] = replace(take_over[0], preconditions=(_still_free(create, retired.values()),))
+        still_free = FreeLabelsInputs(free_labels=tuple(sorted({label.hex() for label in retired.values()})))
+        take_over[0] = replace(take_over[0], inputs={**take_over[0].inputs, **still_free.stored()})
         try:
             for label in new_labels.values():
                 check_can_rename_to(scope.replicas[0], label)
@@ -264,19 +264,8 @@ class KeyRotation(Service):
 
     @property
     def readers(self) -> Mapping[str, Reader]:
-        """How to check again what must hold before the old key is disabled or loses its label."""
-        return {SAME_USERS: self._read_users, FREE_LABELS: self._read_labels}
-
-    def _read_labels(self, planned: Precondition, results: StepResults) -> Precondition:
-        labels = [*map(bytes.fromhex, FreeLabelsInputs.of(planned.inputs).labels)]
-        seconds = step_seconds(self.connection)
-        with self.use(PlannedTokens).opened(planned.inputs, results.get("cluster_id"), seconds) as (replica, token):
-            checks = _free_labels(replica, token, labels, "--rename-old")
-        checks += self.use(KeyLabels).failures(replica, [Identity(ObjectClass.SECRET, b"", label) for label in labels])
-        for check in checks:
-            if not check.holds:
-                return replace(planned, holds=False, problem=check.problem, why=check.why)
-        return planned
+        """How to check, before the old key is disabled, that its users have the new one."""
+        return {SAME_USERS: self._read_users}
 
     def _read_users(self, planned: Precondition, results: StepResults) -> Precondition:
         inputs = SameUsersInputs.of(planned.inputs)
@@ -318,7 +307,8 @@ class KeyRotation(Service):
     def _rename(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Plan and run the renaming now: the key's fingerprint and key-reference were unknown before it existed."""
         identity = key_of_inputs(step.inputs).identity
-        with self.use(PlannedTokens).opened_for(step, results) as (replica, _):
+        with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
+            self._check_still_free(step, replica, token)
             bundle = ChangeInputs.of(step.inputs).bundle or ""
             cluster_id = replica.cluster_id or None
             scope = ChangeScope(replicas=(replica,), cluster_id=cluster_id, account="", region="", bundle=bundle)
@@ -332,6 +322,14 @@ class KeyRotation(Service):
         check_preconditions(plan)
         yield from changes.runners[KeyAction.CHANGE_KEY].run(plan.steps[0], results)
         return self._renamed(step)
+
+    def _check_still_free(self, step: Step, replica: Replica, token: Token) -> None:
+        """Refuse to hand a label on if the old key can no longer get its new one, as after a long interruption."""
+        labels = [*map(bytes.fromhex, FreeLabelsInputs.of(step.inputs).free_labels)]
+        checks = _free_labels(replica, token, labels, "--rename-old")
+        checks += self.use(KeyLabels).failures(replica, [Identity(ObjectClass.SECRET, b"", label) for label in labels])
+        for check in checks:
+            replace(check, fix="rename that key and resume the operation, or abandon it").check()
 
     def _look_renamed(self, step: Step, results: StepResults) -> StepResults | None:
         renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
@@ -363,18 +361,6 @@ def _free_labels(replica: Replica, token: Token, labels: Iterable[bytes], option
             Precondition(what=what, problem=f"cannot use the label {text(label)}", holds=not why, why=why, fix=fix)
         )
     return checks
-
-
-def _still_free(create: Step, labels: Iterable[bytes]) -> Precondition:
-    """The check that keeps a resumed rotation from leaving two keys with one label."""
-    inputs = FreeLabelsInputs(labels=tuple(sorted({label.hex() for label in labels})))
-    return Precondition(
-        key=FREE_LABELS,
-        what="the old key can be renamed",
-        holds=True,
-        fix="rename that key and resume the operation, or abandon it",
-        inputs={**TokenInputs.at(create.inputs).stored_as("on"), **inputs.stored()},
-    )
 
 
 def _retired_labels(key: Key, keys: Sequence[Key], label: bytes) -> dict[Key, bytes]:

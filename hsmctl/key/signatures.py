@@ -16,7 +16,7 @@ from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import verified
 from hsmctl.key.key_pairs import public_key_of
-from hsmctl.key.refusals import explained_use
+from hsmctl.key.refusals import explained_use, weak_hash_named
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import BLOCK, ORDER_BYTES, Signing, at_most, signature_input
@@ -70,7 +70,7 @@ class KeySignatures(Service):
             key = find_one(token, name, options.signers, replica.name)
             signing = options.method(key)
             token_input = _token_input(token, signing, parts, options)
-            with explained_use(token, "sign", key, signing.mechanism):
+            with weak_hash_named(key, signing.hash), explained_use(token, "sign", key, signing.mechanism):
                 if isinstance(token_input, bytes):
                     signature = token.uses.use("sign", key, signing.mechanism, token_input).data
                 else:

@@ -11,7 +11,7 @@ from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file, 
 
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.marks import Mark
-from hsmctl.token.rules.algorithms import signing_algorithms
+from hsmctl.token.rules.algorithms import fitting_hash, is_weak_hash, signing_algorithms
 from hsmctl.token.rules.key import Key
 
 _ALGORITHMS = {
@@ -80,7 +80,7 @@ def _signature_form(situation: Situation, key: Key, values: FieldValues, *files:
         situation,
         *files,
         replace(form["algorithm"], help="", required=True).choosing([Pick(n, _ALGORITHMS[n]) for n in algorithms]),
-        replace(form["digest"], hidden=not takes_hash, choices=_hashes(situation, key)),
+        replace(_hash_field(situation, key, values), hidden=not takes_hash),
         Field(name="ecdsa_format", label="Format", hidden=not asks_format).choosing(_ECDSA_FORMATS),
         replace(form["der"], hidden=True),
         replace(form["prehashed"], hidden=algorithm not in _OF_A_DIGEST),
@@ -90,13 +90,15 @@ def _signature_form(situation: Situation, key: Key, values: FieldValues, *files:
     return replace(form, fields=fields, fixed=fixed)
 
 
-def _hashes(situation: Situation, key: Key) -> tuple[str, ...]:
-    """Return the hashes to offer. In FIPS mode, CloudHSM does not sign SHA-1 with P-256 and stronger curves."""
-    hashes = situation.form["digest"].choices
+def _hash_field(situation: Situation, key: Key, values: FieldValues) -> Field:
+    """Suggest the hash that fits the key. In FIPS mode, only older or specially configured clients take a weaker."""
+    field = replace(situation.form["digest"], suggested=fitting_hash(key.curve))
     is_fips = situation.cluster is not None and situation.cluster.mode == "FIPS"
-    if is_fips and situation.form.path[-1] == "sign" and key.key_type == "EC" and key.curve != "P-224":
-        return tuple(name for name in hashes if name != "sha1")
-    return hashes
+    if not (is_fips and situation.form.path[-1] == "sign" and key.key_type == "EC"):
+        return field
+    if is_weak_hash(key, first(values, "digest")):
+        field = replace(field, remark=(Mark.ATTENTION, f"FIPS mode refuses a hash weaker than {key.curve}"))
+    return replace(field, choices=tuple(name for name in field.choices if name != "sha1"))
 
 
 def request_certificate(situation: Situation) -> Layout:

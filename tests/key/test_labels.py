@@ -285,12 +285,13 @@ def test_a_renaming_asks_again_when_it_runs(unchecked):
 def test_a_rotation_asks_again_before_its_first_renaming(unchecked, is_listed):
     rotation = unchecked.hsmctl(unchecked.context).use(KeyRotation)
     plan = rotation.plan_in_place(unchecked.scope(), KeyName.parse("kek"), "gone", seconds=30)
-    (planned,) = plan.steps[-2].preconditions
+    step = plan.steps[-2]
     if is_listed:
         unchecked.tokens.held["prod"].append(aes("gone"))
     else:
         unchecked.hide()
-    assert not rotation.readers[planned.key](planned, {"cluster_id": CLUSTER}).met
+    with pytest.raises(Conflict, match="label gone"):
+        list(rotation.runners[step.action].run(step, {"cluster_id": CLUSTER}))
 
 
 @pytest.mark.parametrize(("key_id", "failures"), [(b"\x01", 0), (b"\x02", 1)])

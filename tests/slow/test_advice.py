@@ -31,6 +31,7 @@ BESIDE = {
     "hsm-failed": "node-down",
     "clone-source": "key-missing",
     "client-strict-list": "key-missing",
+    "client-strict-hash": "key-missing",
     NO_SINGLE_READING: "key-missing",
 }
 """Faults that show only during the repair of another."""

@@ -58,6 +58,7 @@ quorum-expired       0 0 0 0 0
 anchor-missing       0 1 1 0 0  0x01
 mtls-demanded        0 6 3 3 1  app1, host
 client-strict-list   0 0 0 0 0
+client-strict-hash   0 0 0 0 0
 client-stale         0 6 6 6 0  app1
 client-ca            0 6 3 3 1  app1, host
 certificate-wrong    0 6 6 6 0  app1

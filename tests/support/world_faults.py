@@ -225,6 +225,7 @@ FAULTS: dict[str, Fault] = {
     "anchor-missing": _anchor,
     "mtls-demanded": _mtls,
     "client-strict-list": lambda world: None,
+    "client-strict-hash": _nothing,
     "client-stale": _stale,
     "client-ca": _other_ca,
     "certificate-wrong": lambda world: _lose(world, SICK),

@@ -16,15 +16,13 @@ from hsmctl.key.rules.key_access import KeyAccess
 
 SAME_USERS = "rotated-key-users"
 """The key of the precondition before the old key is disabled."""
-FREE_LABELS = "rotated-key-labels"
-"""The key of the precondition before the new key takes over the old one's label."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class FreeLabelsInputs(Inputs):
-    """The labels that the old key is to get, in hex, beside its token."""
+    """The labels that the old key is to get, in hex; the first renaming of a rotation has them."""
 
-    labels: tuple[str, ...]
+    free_labels: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)

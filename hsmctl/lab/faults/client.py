@@ -38,6 +38,8 @@ class ClientFaults:
 
     def prepare(self, fault: Fault) -> Fault:
         """Determine the changes of the client's files."""
+        if fault.name == "client-strict-hash":  # each signature looks it up
+            return replace(fault, detail={"files": {}})
         if fault.name == "client-stale":
             files = self._outdated(fault.hsm)
         elif fault.name == "client-ca":

@@ -116,6 +116,7 @@ _KINDS = (
     FaultKind("client-stale", Family.CLIENT, _HSM, "HSMs are missing in the client's configuration.", anywhere=True),
     FaultKind("client-ca", Family.CLIENT, (), "The client trusts the wrong CA."),
     FaultKind("client-strict-list", Family.CLIENT, (), "`key list` fails as a whole if a key is on only one HSM."),
+    FaultKind("client-strict-hash", Family.CLIENT, (), "In FIPS mode, ECDSA needs a hash as strong as the curve."),
     FaultKind("certificate-wrong", Family.CERTIFICATE, _HSM, "The HSM's certificate is not issued by the customer CA."),
     FaultKind("certificate-expired", Family.CERTIFICATE, _HSM, "The HSM's certificate has expired."),
     FaultKind("cloud-throttled", _CLOUD, (), "AWS throttles every call."),

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm import key_attributes, key_use
 from hsmctl.lab.hsm.administration import Administration, ClientLogin
+from hsmctl.lab.hsm.hash_strength import checks_hash_strength
 from hsmctl.lab.hsm.key_quorum import MANAGEMENT, USAGE, KeyQuorum
 from hsmctl.lab.hsm.keyring import HsmKey
 from hsmctl.lab.hsm.object_file import parse_complete, serialize
@@ -205,6 +206,7 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     if args["action"] in ("sign", "wrap", "unwrap"):
         for each in filter(None, (key, payload)):
             _approve(hsm, client, each, USAGE if args["action"] == "sign" else MANAGEMENT, args)
+    args = {**args, "checks_hash": checks_hash_strength(hsm.node.folder, hsm.node.record)}
     result = key_use.use(key.stored, payload.stored if payload else None, args, keyring.token_key)
     if args["action"] in ("wrap", "unwrap"):
         hsm.log_key_change(args["action"], *(each.name for each in (payload, key) if each))

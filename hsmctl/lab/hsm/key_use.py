@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.agent.inventory import Refused
+from hsmctl.lab.hsm.hash_strength import why_too_weak
 from hsmctl.lab.hsm.key_attributes import FLAGS
 from hsmctl.lab.hsm.key_value import decrypted, private_key, public_key
 from hsmctl.lab.hsm.object_file import CKA_CLASS, CKA_VALUE, CKO_SECRET_KEY, StoredObject
@@ -46,8 +47,9 @@ def _sign(key: StoredObject, _: StoredObject | None, args: Arguments, token_key:
     signer = private_key(key, token_key)
     digest = _digest(args)
     if algorithm == "ecdsa" and isinstance(signer, ec.EllipticCurvePrivateKey):
-        if digest.name == "sha1":  # since SDK 5.16, in FIPS mode
-            raise Refused("", "Digest security strength (80) is weaker than the key security strength (128)")
+        why = why_too_weak(digest.digest_size, signer.curve.key_size)
+        if why and (digest.name == "sha1" or args.get("checks_hash")):
+            raise Refused("", why)
         half = (signer.curve.key_size + 7) // 8
         r, s = decode_dss_signature(signer.sign(data, ec.ECDSA(_hashing(args))))
         return r.to_bytes(half) + s.to_bytes(half)

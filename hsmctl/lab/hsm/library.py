@@ -21,6 +21,7 @@ from hsmctl.lab.client.configuration_file import Installation, LibrarySettings, 
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.hsm import library_mechanisms as mechanisms
 from hsmctl.lab.hsm import library_templates as templates
+from hsmctl.lab.hsm.hash_strength import checks_hash_strength, why_too_weak
 from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, MANAGEMENT, USAGE, KeyQuorum
 from hsmctl.lab.hsm.keyring import CKA_SHARED, SHARED, Keyring
 from hsmctl.lab.hsm.library_calls import (
@@ -41,6 +42,8 @@ from hsmctl.lab.hsm.library_calls import (
 from hsmctl.lab.hsm.library_pairs import ADDED, PairValues
 from hsmctl.lab.hsm.library_templates import CERTIFICATE, PRIVATE, PUBLIC, SECRET, Call, Form
 from hsmctl.lab.hsm.record import NodeRecord
+from hsmctl.token.rules.algorithms import ORDER_BYTES
+from hsmctl.token.rules.key import CURVES
 
 _CERTIFICATES = 60
 """Most certificates in a cluster."""
@@ -81,6 +84,10 @@ class _Cluster:
     def settings(self) -> LibrarySettings:
         client = Installation.below(LabFolder(self._folder.path.parent.parent).client)
         return library_settings(client, self._record.place.cluster_id)
+
+    @cached_property
+    def checks_hashes(self) -> bool:
+        return checks_hash_strength(self._folder, self._record)
 
     @cached_property
     def hsms(self) -> int:
@@ -386,6 +393,10 @@ class Library:
             if address:
                 operation.length = size
                 self._check_result(use, operation)
+        if address and (use, operation.mechanism) == ("Sign", mechanisms.ECDSA) and self._cluster.checks_hashes:
+            curve = CURVES[(self._softhsm.read(session, operation.key, Cka.EC_PARAMS) or b"").hex()]
+            if why_too_weak(size, 8 * ORDER_BYTES[curve]):
+                raise Failed(Ckr.FUNCTION_FAILED)
 
     def _oaep(self, use: str, session: int, operation: _Operation, data: bytes) -> bytes:
         if use == "Decrypt":

@@ -22,6 +22,7 @@ RSA_PKCS = 0x1
 RSA_X_509 = 0x3
 OAEP = 0x9
 RSA_AES = 0x1054
+ECDSA = 0x1041
 ECDSA_SHA1 = 0x1042
 ECDH = 0x1050
 RSA_PAIR = 0x0
@@ -71,7 +72,7 @@ LISTED: dict[int, Info] = {
     **dict.fromkeys((0x6, 0x40, 0x41, 0x42, *_PSS), Info(2048, 4096, _SIGNS)),
     EC_PAIR: Info(224, 521, _PAIRS),
     ECDH: Info(224, 521, _DERIVES),
-    **dict.fromkeys((0x1041, ECDSA_SHA1, 0x1044, 0x1045, 0x1046), Info(224, 521, _SIGNS)),
+    **dict.fromkeys((ECDSA, ECDSA_SHA1, 0x1044, 0x1045, 0x1046), Info(224, 521, _SIGNS)),
     _VENDOR | _EDDSA: Info(256, 256, _SIGNS),
     AES_KEY: Info(16, 32, _MAKES),
     **dict.fromkeys((_ECB, 0x1082, 0x1085, 0x1086), Info(16, 32, _CRYPTS)),

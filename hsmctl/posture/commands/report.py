@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -171,7 +170,7 @@ def _signed(session: Session, data: bytes, key: str) -> _Signed:
     opened = session.connection.use(SigningKeyOpener).open(
         key, lambda: session.connection.asked(Prompt(PromptKind.PASSPHRASE, key), None), for_hsm=False
     )
-    return _Signed(opened.sign(hashlib.sha256(data).digest()), opened.public_key, key_fingerprint(opened.public_key))
+    return _Signed(opened.sign_document(data), opened.public_key, key_fingerprint(opened.public_key))
 
 
 def _beside(file: Path, suffix: str) -> Path:

@@ -1,19 +1,20 @@
-"""Checks a detached signature, as `openssl dgst -sha256 -verify` does."""
+"""Checks a detached signature, as `openssl dgst -verify` does."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from hashlib import sha256
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
-from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.hashes import SHA256, SHA384, SHA512
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_public_key
 
 from hsmctl.base.errors import UsageError
 
 
 def signed_by(public_key: str, signature: bytes, data: bytes) -> bool:
-    """Whether the key signed this data.
+    """Whether the key signed this data: with SHA-256, or an EC key with a stronger hash.
 
     Raises:
         UsageError: it is not an RSA or EC public key.
@@ -24,14 +25,16 @@ def signed_by(public_key: str, signature: bytes, data: bytes) -> bool:
         raise UsageError("the public key", "not a public key in PEM form", "openssl pkey -pubout") from error
     if not isinstance(key, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
         raise UsageError("the public key", "not an RSA or EC key", "use the .pem file that came with the report")
-    try:
-        if isinstance(key, rsa.RSAPublicKey):
+    if isinstance(key, rsa.RSAPublicKey):
+        with suppress(InvalidSignature):
             key.verify(signature, data, padding.PKCS1v15(), SHA256())
-        else:
-            key.verify(signature, data, ec.ECDSA(SHA256()))
-    except InvalidSignature:
+            return True
         return False
-    return True
+    for hashing in (SHA256(), SHA384(), SHA512()):
+        with suppress(InvalidSignature):
+            key.verify(signature, data, ec.ECDSA(hashing))
+            return True
+    return False
 
 
 def key_fingerprint(public_key: str) -> str:

@@ -36,7 +36,7 @@ class SignedManifest:
     def of(cls, manifest: Manifest, key: SigningKey) -> SignedManifest:
         """Sign a manifest."""
         data = f"{indented({'format': _FORMAT, 'manifest': manifest})}\n".encode()
-        return cls(data, key.sign(sha256(data).digest()), key.public_key)
+        return cls(data, key.sign_document(data), key.public_key)
 
     @classmethod
     def read(cls, file: Path, signer: Path | None) -> SignedManifest:

@@ -11,7 +11,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_dss_signature
-from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.hashes import SHA256, SHA384, SHA512
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from hsmctl.token.rules.proof import Certified
@@ -23,7 +23,7 @@ _CURVES: dict[str, ec.EllipticCurve] = {
     "P-521": ec.SECP521R1(),
     "secp256k1": ec.SECP256K1(),
 }
-_OVER_SHA256 = ec.ECDSA(Prehashed(SHA256()))
+_BY_DIGEST_SIZE = {hashing.digest_size: ec.ECDSA(Prehashed(hashing)) for hashing in (SHA256(), SHA384(), SHA512())}
 
 
 class SignatureVerifier:
@@ -36,7 +36,7 @@ class SignatureVerifier:
             _public_key(curve, point).verify(
                 encode_dss_signature(int.from_bytes(signature[:half]), int.from_bytes(signature[half:])),
                 digest,
-                _OVER_SHA256,
+                _BY_DIGEST_SIZE[len(digest)],
             )
         except (InvalidSignature, KeyError, ValueError):
             return False

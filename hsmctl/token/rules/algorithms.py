@@ -71,6 +71,19 @@ def signing_algorithms(key: Key) -> tuple[str, ...]:
     return _MACS.get(key.key_type, ("hmac",) if _is_secret(key) else ())
 
 
+def fitting_hash(curve: str | None) -> str:
+    """The usual hash of a key: SHA-256, unless its curve is stronger."""
+    return {"P-384": "sha384", "P-521": "sha512"}.get(curve or "", "sha256")
+
+
+def is_weak_hash(key: Key, digest: str) -> bool:
+    """Whether a hash is weaker than an EC key; in FIPS mode, Client SDK 5.16 and newer then refuse to sign."""
+    if key.key_type != "EC" or not digest:
+        return False
+    needed_bytes = min(ORDER_BYTES.get(key.curve or "", 32), 64)
+    return hashlib.new(digest, usedforsecurity=False).digest_size < needed_bytes
+
+
 def signing_method(key: Key, algorithm: str | None, digest: str) -> Signing:
     """How the key signs with this algorithm, or with the default for its type.
 

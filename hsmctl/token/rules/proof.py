@@ -14,6 +14,7 @@ from fnmatch import fnmatchcase
 from itertools import islice
 
 from hsmctl.base.evidence import Ok
+from hsmctl.token.rules.algorithms import fitting_hash
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, Proof, ProofKind, is_kms_label, text
 from hsmctl.token.rules.key_pairs import group_pairs, may_be_pair
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
@@ -224,6 +225,8 @@ class _SignatureVerification:
         if key.proof is None or key.proof.kind is not ProofKind.SIGNATURE or not key.curve:
             return key
         digest = challenge(self._nonce, key.identity)
+        if fitting_hash(key.curve) != "sha256":  # as the agent's `ecdsa_input`
+            digest = hashlib.new(fitting_hash(key.curve), digest).digest()
         for point in self._candidates(key.identity):
             if self._fits(key.curve, point, digest, key.proof.value):
                 self._fitted.add(key.identity)
