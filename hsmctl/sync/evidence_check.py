@@ -48,11 +48,13 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.evidence.key_ages import key_ages, listed_at, listing_details
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
+from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
 from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.rules.situation import Situation, earlier_actions
+from hsmctl.token.rules.key_availability import KeyUnavailable
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -145,7 +147,7 @@ class EvidenceChecks(Service):
             evidence = replace(evidence, has_uncounted_key=has_uncounted_key)
         if EvidenceLevel.CONTROL in levels and _seems_silent(evidence):
             evidence = self._with_more(lambda so_far: _with_health(so_far, metrics), evidence, deadline)
-        report = judge(replace(evidence, at=self.clock.now()))
+        report = judge(replace(with_unavailable_keys(evidence, memory), at=self.clock.now()))
         if report.problems:
             report = judge(self._with_past(report, memory, levels, deadline))
         return report
@@ -500,7 +502,8 @@ def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) 
 
 
 def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> ClusterEvidence:
-    evidence = replace(evidence, unlisted=listing.unlisted)
+    refusals = {user: error for user, error in listing.errors.items() if isinstance(error, KeyUnavailable)}
+    evidence = replace(evidence, unlisted=listing.unlisted, refused_listings=refusals)
     if not listing.listed_by:
         return evidence
     return replace(

@@ -33,6 +33,7 @@ from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.second_listing import listed_again
 from hsmctl.token.login import Login
+from hsmctl.token.rules.key_availability import KeyUnavailable
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -41,6 +42,8 @@ if TYPE_CHECKING:
 _logger = logging.getLogger(__name__)
 _COUNT_SECONDS = 5.0
 """How long a finished listing waits for AWS's count."""
+_SECOND_TRY_SECONDS = 20.0
+"""For a listing without the availability check: a client that ignores the setting would take another 87 s."""
 _AT_ONCE = 4
 """Users that list at the same time; sshd allows ten sessions on a connection (MaxSessions)."""
 _NO_LIMIT_SECONDS = 86_400.0
@@ -173,7 +176,11 @@ class KeyListings(Service):
             with sessions:
                 if has_ended.is_set():
                     raise late(user).error
-                return self._keys_of(console, logins_by_user[user], after_listing, having)
+                read = partial(self._keys_of, login=logins_by_user[user], after_listing=after_listing, having=having)
+                try:
+                    return read(console)
+                except KeyUnavailable as refusal:
+                    return self._read_despite(refusal, console, read)
 
         until = deadline or self.clock.monotonic() + _NO_LIMIT_SECONDS
         try:
@@ -257,6 +264,22 @@ class KeyListings(Service):
         command = self.use(PasswordPlaces).missing_place_command(cluster_id, name)
         fix = f"say where the password of {name} is stored: " + command
         return UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why="its password is not stored", fix=fix)
+
+    def _read_despite(
+        self, refusal: KeyUnavailable, console: CliConsole, read: Callable[[CliConsole], _UserKeys]
+    ) -> _UserKeys:
+        """Repeat a listing that the key availability check has refused; if that fails too, the refusal stands."""
+
+        def read_without_check() -> _UserKeys:
+            with console.without_availability_check() as lenient_console:
+                return read(lenient_console)
+
+        deadline = self.clock.monotonic() + _SECOND_TRY_SECONDS
+        try:
+            return within(read_without_check, "key list", clock=self.clock, deadline=deadline)
+        except HsmctlError as error:
+            _logger.info("keys were not listed without the availability check: %s", error)
+            raise refusal from error
 
     def _keys_of(
         self,

@@ -28,7 +28,7 @@ from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog
 from hsmctl.host.io.cli_session import CliSession
 from hsmctl.host.io.cli_version import read_version
 from hsmctl.host.io.context_clients import CONNECT_SECONDS, ConnectedClient, ContextClients
-from hsmctl.host.io.host_files import check_no_sdk3, parse_configuration
+from hsmctl.host.io.host_files import HostFiles, check_no_sdk3, parse_configuration, without_availability_check
 from hsmctl.host.io.trusted_ca import read_trusted_ca
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.mtls import Anchor
@@ -198,6 +198,15 @@ class CliConsole:
         """Log a session of another cluster in to this one too, as replication needs; raises the errors of `login`."""
         self._check_user(login, role, None)
         self._log_in(session, login, self.host, role, joining=True)
+
+    @contextmanager
+    def without_availability_check(self) -> Iterator[CliConsole]:
+        """A console for listing keys that one HSM holds alone. It has a temporary copy of the host's configuration."""
+        with closing(HostFiles(self._client_host, self._clock)) as files, ExitStack() as stack:
+            text = without_availability_check(self._config, files.read(self._config))
+            console = CliConsole(self._client, self._cluster_id, self._gate, self._clock, stack, files.put(text))
+            console._has_own_file = self._has_own_file  # the copy selects its cluster as the original does
+            yield console
 
     def isolated(self, logins: Sequence[Login]) -> IsolatedCli:
         """cloudhsm-cli for reading single HSMs as these crypto users.

@@ -6,6 +6,7 @@ them.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from typing import Any
 
@@ -126,6 +127,15 @@ def parse_configuration(path: str, text: str) -> ClientConfiguration:
         raise DamagedConfiguration(path, f"not a valid configuration file: {reading_fault(error)}") from error
     modes = [_retry_mode(raw), *(_retry_mode(entry["cluster"]) for entry in raw["clusters"])]
     return ClientConfiguration(clusters=clusters, retry_mode=next(filter(None, modes), ""))
+
+
+def without_availability_check(path: str, text: str) -> str:
+    """The text of a configuration with the key availability check off; raises as `parse_configuration` does."""
+    parse_configuration(path, text)
+    document = json_document(text)
+    for entry in document["clusters"]:
+        entry["cluster"].setdefault("options", {})["disable_key_availability_check"] = True
+    return json.dumps(document)
 
 
 def _cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:

@@ -14,6 +14,7 @@ from enum import StrEnum
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.text_format import printable
+from hsmctl.token.rules.key_availability import KeyUnavailable
 
 
 class MessageSource(StrEnum):
@@ -42,7 +43,7 @@ class KnownMessage:
 SDK_LOG_MESSAGES = (
     KnownMessage(
         "does not meet the availability requirements",
-        Conflict,
+        KeyUnavailable,
         "the key availability check failed: the key was found on fewer than two HSMs",
         "run "
         + Command("sync check", cluster=SAME_CLUSTER)
@@ -232,9 +233,9 @@ _CLI_MESSAGES = (
     ),
     KnownMessage(
         "must be available on at least 2 HSMs",
-        Conflict,
+        KeyUnavailable,
         "the key availability check failed: the key was found on fewer than two HSMs",
-        "add an HSM, wait until the key is copied, or configure the client with --disable-key-availability-check",
+        "find the HSM that lacks the key: " + Command("sync check", cluster=SAME_CLUSTER),
         "manage-key-sync",
     ),
     KnownMessage(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
@@ -17,7 +18,8 @@ from hsmctl.sync.rules.result import EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _SKIPPED = "skipped"
-_WORST_VERDICT_FIRST = (*SyncVerdict, _SKIPPED)
+_NOT_COMPARED = (SyncVerdict.PARKED, _SKIPPED)
+_WORST_VERDICT_FIRST = (*(verdict for verdict in SyncVerdict if verdict not in _NOT_COMPARED), *_NOT_COMPARED)
 _WORST_LEVEL_FIRST = (Level.CRITICAL, Level.UNKNOWN, Level.WARNING, Level.OK)
 _MOST_IN_LINE = 5
 """How many clusters the line for a monitoring system names."""
@@ -57,11 +59,17 @@ def clusters_document(outcomes: Mapping[str, ClusterOutcome], names: ClusterName
     """The document of the outcomes by cluster id."""
     rows = [_row(cluster_id, outcome, names, aws_requests) for cluster_id, outcome in outcomes.items()]
     rows.sort(key=lambda row: (not row.exit, _WORST_VERDICT_FIRST.index(row.verdict), row.name or "", row.cluster_id))
-    failed = sum(row.exit != ExitCode.OK for row in rows)
-    skipped = sum(row.verdict == _SKIPPED for row in rows)
-    tally = {"failed": failed, "passed": len(rows) - failed - skipped, _SKIPPED: skipped}
-    says = f"{counted(len(rows), 'cluster')}: " + ", ".join(f"{count} {word}" for word, count in tally.items() if count)
+    tally = Counter(map(_outcome_word, rows))
+    says = f"{counted(len(rows), 'cluster')}: " + ", ".join(f"{count} {word}" for word, count in tally.items())
     return ClustersReport(verdict=rows[0].verdict, exit=rows[0].exit, says=says, clusters=tuple(rows))
+
+
+def _outcome_word(row: ClusterRow) -> str:
+    if row.exit:
+        return "failed"
+    if row.verdict in _NOT_COMPARED:
+        return row.verdict
+    return "passed"
 
 
 def _row(cluster_id: str, outcome: ClusterOutcome, names: ClusterNames, aws_requests: int) -> ClusterRow:

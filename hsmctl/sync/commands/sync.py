@@ -196,7 +196,7 @@ def _check_all_clusters(session: Session, request: SyncRequest) -> int:
     if request.reads_tokens:
         why = "--replica, --deep, --require, --min-copies and the baseline options are for one cluster"
         raise UsageError("--all-clusters", why, "name the cluster instead")
-    if not has_evidence(connection.context, None):
+    if connection.context.tokens and not has_evidence(connection.context, None):
         raise UsageError("--all-clusters", "the context has only tokens", "leave the option out to compare them")
 
     def read_clusters() -> None:

@@ -5,11 +5,26 @@ It refuses only after 87 s (measured by others), which is longer than most comma
 
 from __future__ import annotations
 
+import re
+
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.errors import Conflict, Unreachable
 
 NEEDED_HSMS = 2
 _SLOW_REFUSAL = "if a key is on fewer than two HSMs, the key availability check refuses it after about 87 s"
+
+
+class KeyUnavailable(Conflict):
+    """The check has refused a command, because a key is on fewer than two HSMs."""
+
+    @property
+    def reference(self) -> str:
+        """The key that the message names, as cloudhsm-cli writes references; one wording names none."""
+        match = re.search(r"Key (0x[0-9a-fA-F]{1,16}|[0-9]{1,20}) does not meet", self.why)
+        if match is None:
+            return ""
+        base = 16 if match[1].startswith("0x") else 10
+        return f"0x{int(match[1], base):016x}"
 
 
 def waiting_for(work: str) -> str:

@@ -30,6 +30,7 @@ from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.sync.rules.key_count import KeyCount, keeps_changing
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedUser
+from hsmctl.token.rules.key_availability import KeyUnavailable
 
 KEY_METRIC = "HsmKeysTokenOccupied"
 USER_METRIC = "HsmUsersAvailable"
@@ -335,6 +336,10 @@ class ClusterEvidence:
     enforcement: str = ""
     """none, cluster, or another word of the service; empty without a login."""
     keys: tuple[ReportedKey, ...] | None = None
+    refused_listings: Mapping[str, KeyUnavailable] = field(default_factory=dict)
+    """By crypto user, the error of a listing that the key availability check has refused as a whole."""
+    unavailable_keys: tuple[ReportedKey, ...] = ()
+    """The keys that have caused this, as far as they are known."""
     total: int | None = None
     """The number of keys that these users can see, as the service reports it."""
     failures: Mapping[EvidenceLevel, str] = field(default_factory=dict)
@@ -369,9 +374,14 @@ class ClusterEvidence:
         return KeyScope.of(listed_keys, self.as_users, self.unlisted, count.beside(listed_keys))
 
     @property
+    def known_keys(self) -> tuple[ReportedKey, ...]:
+        """The keys that were listed, and those that have kept a listing from being made."""
+        return (*(self.keys or ()), *self.unavailable_keys)
+
+    @property
     def missing_keys(self) -> tuple[ReportedKey, ...]:
         """The token keys that are not on every connected HSM."""
-        return tuple(key for key in self.keys or () if key.token and key.coverage not in (FULL, SESSION, UNKNOWN))
+        return tuple(key for key in self.known_keys if key.token and key.coverage not in (FULL, SESSION, UNKNOWN))
 
     def is_new(self, key: ReportedKey) -> bool:
         """Whether a missing key is young, and no check has reported it."""

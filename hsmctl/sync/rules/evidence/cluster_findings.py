@@ -129,8 +129,11 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
             repair=Command("hsm list", cluster=evidence.cluster_id),
         )
     repair = _connection_repair(evidence)
+    explained_errors = list(evidence.failed_logins.values())
+    if evidence.unavailable_keys:
+        explained_errors += evidence.refused_listings.values()
     for level, why in evidence.failures.items():
-        if why not in map(str, evidence.failed_logins.values()):
+        if why not in map(str, explained_errors):
             headline = f"{_UNREAD[level]}: {why}"
             finding = CoverageFinding(kind, level, why, EvidenceSeverity.UNSEEN, level, headline=headline)
             if repair and level is EvidenceLevel.LOGIN:  # keys cannot be listed through a single HSM

@@ -157,7 +157,7 @@ def _missing_digest(evidence: ClusterEvidence) -> str:
 
 
 def _by_listing(key: ReportedKey, evidence: ClusterEvidence, earlier: StoredKeyDigests | None) -> KeyAge:
-    if earlier is None:
+    if earlier is None or (key in evidence.unavailable_keys and not key.check_value):  # its digest is unknown
         return KeyAge()
     digest = _digest(key)
     if digest in earlier.complete:

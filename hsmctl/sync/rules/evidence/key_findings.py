@@ -42,7 +42,7 @@ def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[Cov
     """The findings about keys. The halves of a key pair that have the same problem are one finding."""
     missing = {key.reference for key in evidence.missing_keys}
     groups: dict[tuple[str, str], list[tuple[ReportedKey, CoverageFinding]]] = {}
-    for key in evidence.keys or ():
+    for key in evidence.known_keys:
         finding: CoverageFinding | None
         if key.reference in missing:
             finding = _missing(key, locator.locate(key), evidence)
@@ -71,7 +71,8 @@ def _base_finding(
     key: ReportedKey, evidence: ClusterEvidence, says: str, severity: EvidenceSeverity
 ) -> CoverageFinding:
     """What all findings about a key have in common; `says` completes "Key NAME"."""
-    name = key.label or key.reference
+    user = evidence.listed_by.get(key.reference, evidence.as_user)
+    name = key.label or key.reference or f"of {user}"
     uses = ", ".join(use for use in _USES if key.attributes.get(use) is True)
     owners = ", ".join(key.owners) or "unknown"
     if key.shared:
@@ -83,12 +84,12 @@ def _base_finding(
         severity,
         EvidenceLevel.LOGIN,
         headline=f"Key {brief(name)} {says}",
-        references=(key.reference,),
+        references=(key.reference,) if key.reference else (),
         facts=(
             ("Key", " · ".join(filter(None, (key.key_type.upper(), uses, key.reference)))),
             ("Owner", owners),
         ),
-        listed_by=evidence.listed_by.get(key.reference, evidence.as_user),
+        listed_by=user,
     )
 
 
@@ -151,6 +152,8 @@ def _being_copied(key: ReportedKey, age: KeyAge, location: KeyLocation, evidence
 def _listing_clue(key: ReportedKey, age: KeyAge, evidence: ClusterEvidence) -> Clue:
     reached = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
     says = f'Its cluster-coverage is "{key.coverage}". {reached}'
+    if key in evidence.unavailable_keys:
+        says = f"The key availability check refused the whole listing, so more keys may be affected. {reached}"
     if age.was_everywhere:
         says += " An earlier check listed it on every HSM."
     return Clue("The key is not on every HSM", says, _CLI)

@@ -171,7 +171,7 @@ def stored_finding(finding: CoverageFinding, subject: Subject, *, detailed: bool
 
 
 def _findings(report: CoverageReport) -> Iterator[Finding]:
-    keys = {key.reference: key for key in report.evidence.keys or ()}
+    keys = {key.reference: key for key in report.evidence.known_keys}
     key_findings = 0
     for finding in report.findings:
         subject = subject_of(finding)
@@ -182,6 +182,8 @@ def _findings(report: CoverageReport) -> Iterator[Finding]:
             continue
         key_findings += 1
         stored = stored_finding(finding, subject, detailed=key_findings <= MOST_DETAILED)
+        if not finding.references:
+            yield stored
         for reference in finding.references:
             key = seen_key(keys[reference])
             if not report.evidence.reaches_all:
