@@ -220,6 +220,7 @@ def run(
     try:
         code = _invoke(arguments, session)
         out.flush()
+        session.name_skipped_hosts()
     except KeyboardInterrupt:
         return out.error(HsmctlError("interrupted"), ExitCode.INTERRUPTED, lab=session.names_lab)
     except HsmctlError as error:

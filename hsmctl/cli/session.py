@@ -266,7 +266,14 @@ class Session:
         account = self._account or context.account_id
         shown_region = region or context.region
         origin = Origin(environment=context.environment, account=account, region=shown_region)
+        warnings += self.connection.skip_notices.take()
         return self.out.answer(view, document, origin, self.connection.clock.now(), warnings, code)
+
+    def name_skipped_hosts(self) -> None:
+        """Warn on standard error of the skipped client hosts that no answer has named."""
+        if "connection" in vars(self):
+            for notice in self.connection.skip_notices.take():
+                self.out.say("warning: " + notice)
 
     def show_local(
         self,

@@ -115,6 +115,7 @@ class BaseScreen(DataScreen):
         """Update the ages; called every second."""
         if self.on_top:
             self._reloader.catch_up()
+            self.hsmctl_app.name_skipped_hosts()
             self.update_header()
             self.verdict.update()
 

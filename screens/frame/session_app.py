@@ -131,6 +131,13 @@ class SessionApp(BaseApp[None]):
         """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
         self._start(partial(self._look, afresh=afresh), "look")
 
+    def name_skipped_hosts(self) -> None:
+        """Say which client host was used instead of a broken one, and read the problem that was stored for that."""
+        for session in self.sessions.members:
+            for notice in session.connection.skip_notices.take():
+                self.notify(notice, title="Skipped a client host", severity="warning", markup=False, timeout=15)
+                self.look()
+
     def look_anew(self) -> None:
         """Read everything again, on all screens, because something was changed."""
         for session in self.sessions.members:
