@@ -115,7 +115,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
 
     Each component of SDK 5 has its own configuration, so each one is checked: addresses, CA, client certificate,
     availability check, retry mode, file modes. Nobody is logged in. Exit 1 if something is wrong, 6 if a host could not
-    be read. It also says whether hsmctl's key operations are possible on each host.
+    be read. It also loads the PKCS#11 library, to say whether hsmctl's key operations are possible on each host.
 
     For the network path to the HSMs use `net explain`.
     """
@@ -142,7 +142,9 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
         unreachable=len(names) - len(read_hosts),
         findings=sorted_rows,
         sync_check=other_findings(session, target, checked),
-        key_operations=connection.use(KeyPackages).check(read_hosts, max(1.0, deadline - session.age())),
+        key_operations=connection.use(KeyPackages).check(
+            read_hosts, max(1.0, deadline - session.age()), target.cluster_id
+        ),
     )
     return session.show(CHECK, document, region=target.region, code=_exit_code(document))
 
@@ -451,9 +453,7 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
         names = ", ".join(untested_hosts)
         yield f"Skipped the connection test on {names} (needs cloudhsm-cli and an initialized, ACTIVE HSM)"
     failing_hosts = {row.host for row in document.findings if row.level == FindingLevel.BAD}
-    yield from _key_operations_lines(
-        [result for result in document.key_operations if not (result.possible and result.host in failing_hosts)]
-    )
+    yield from _key_operations_lines([result for result in document.key_operations if result.host not in failing_hosts])
     if document.sync_check:
         yield document.sync_check
 

@@ -19,7 +19,7 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.change import ChangeOptions, changes, completed, run_change, run_with_progress
 from hsmctl.cli.change_view import CHANGE
-from hsmctl.cli.key_tokens import token_or_cluster
+from hsmctl.cli.key_tokens import token_or_cluster, use_only_host
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option
 from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
@@ -41,6 +41,7 @@ from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
 from hsmctl.token.rules.key_pairs import group_of, other_halves, with_unknown_half
 from hsmctl.token.rules.key_purpose import parse_attributes
+from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import no_hsm_error
 
 _OWNER = "Crypto user who owns the keys and logs in. Default: the configured one."
@@ -269,7 +270,7 @@ def rename_key(
     cls=Rare,
     type=Completed("client"),
     metavar="NAME",
-    help="With --replicate: client host that is configured for both clusters. Default: the first with the clone.",
+    help="Client host for the first end that is a cluster; with --replicate, one that is configured for both.",
 )
 @click.option(
     "--admin",
@@ -317,8 +318,14 @@ def copy_keys(
             if keys or terms:
                 wanted = _choose_keys(choice, keys, terms)
             return _replicate(session, options, wanted, (source, target), client, admin, crypto_user)
-    if client or admin != ADMIN_NAME:
-        raise UsageError("cannot use --client or --admin", "they work only with --replicate", "add --replicate")
+    if admin != ADMIN_NAME:
+        raise UsageError("cannot use --admin", "it works only with --replicate", "add --replicate")
+    if client:
+        cluster_id = next(filter(is_id, (source, target)), None)
+        if cluster_id is None or session.hand_over:
+            why = "without --replicate, it works only on the command line and if --from or --to is a cluster"
+            raise UsageError("cannot use --client", why, "leave it out")
+        use_only_host(session, client, [Replica.implied(cluster_id)], crypto_user)
     with choice.owner_named():
         selection = _choose_keys(choice, keys, terms)
     _token_of_all(choice, selection.names)
