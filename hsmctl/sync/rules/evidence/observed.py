@@ -19,6 +19,7 @@ from hsmctl.state.rules.observation import (
     Sighting,
     Subject,
     Topic,
+    cut_off_id,
     keys_of,
     sentence_finding,
 )
@@ -201,6 +202,8 @@ def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects
         subjects = subjects - {UNATTRIBUTED_KEYS}
     sightings = key_sightings(problems, in_order, subjects)
     for problem in problems:
+        if problem.finding.problem_id == cut_off_id(evidence.host):
+            sightings[problem.finding.problem_id] = Sighting.IN_ORDER
         if problem.finding.cause == FAILED_PROOF and sightings.get(problem.finding.problem_id) is Sighting.IN_ORDER:
             del sightings[problem.finding.problem_id]
     if Subject(Topic.USERS) in subjects:
