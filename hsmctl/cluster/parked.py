@@ -1,4 +1,4 @@
-"""Tells the checks whether a cluster is parked, so that they do not ask for HSMs that it is not meant to have."""
+"""Tells the checks how many HSMs a cluster is meant to have, and whether it is parked."""
 
 from __future__ import annotations
 
@@ -6,11 +6,17 @@ import logging
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.settings import Context
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.parking import Parking, find_parking
 from hsmctl.connection import Service
 
 _logger = logging.getLogger(__name__)
+
+
+def intended_size(context: Context) -> IntendedSize:
+    """Read the size from the context as it applies to one cluster."""
+    return IntendedSize(context.min_hsms, context.min_azs)
 
 
 class ParkedClusters(Service):
@@ -20,7 +26,7 @@ class ParkedClusters(Service):
         """Return how a cluster is parked; None unless it is known to be. One with HSMs costs no request."""
         if cluster.active_hsms:
             return None
-        size = IntendedSize.of(self.connection.context_of(cluster))
+        size = intended_size(self.connection.context_of(cluster))
         try:
             operations = self.connection.operations.all() if size.min_hsms is None else ()
             backups = self.plane.backups(cluster.cluster_id)

@@ -9,7 +9,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.cluster.parked import intended_size
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
 from hsmctl.integration.rules.finding import bad, ok, unread, warn
@@ -42,7 +42,7 @@ class IntegrationGuides(Service):
             if labels and user.level is not FindingLevel.BAD
             else ()
         )
-        size = IntendedSize.of(self.connection.context_of(cluster))
+        size = intended_size(self.connection.context_of(cluster))
         return tuple(GUIDES[product](values)), (cluster_finding(cluster, size), user, *keys)
 
     def _user(self, cluster: Cluster, name: str) -> Finding:

@@ -10,7 +10,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.cluster.parked import intended_size
 from hsmctl.connection import Connection
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules import oracle
@@ -55,7 +55,7 @@ class Surroundings:
             return
         cluster = self.connection.account.cluster(one.cluster_id)
         component = NEEDS[one.library].component
-        yield cluster_finding(cluster, IntendedSize.of(self.connection.context_of(cluster)))
+        yield cluster_finding(cluster, intended_size(self.connection.context_of(cluster)))
         if not one.on_cloudhsm:
             return
         yield from selinux_findings(one, self.host.software())

@@ -25,7 +25,7 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.key_availability import KeyAvailability
-from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.cluster.parked import intended_size
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
@@ -150,7 +150,7 @@ class StatusChecks(Service):
             facts = Facts(
                 cluster=cluster,
                 at=now,
-                size=IntendedSize.of(self.connection.context_of(cluster)),
+                size=intended_size(self.connection.context_of(cluster)),
                 section=own_section(self.context, cluster, lambda: clusters),
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),

@@ -491,7 +491,7 @@ class ContextSession:
 
     def _set_fleet(self, fleet: FleetState) -> None:
         if fleet.clusters is not None:
-            fleet = self._facts.judge(fleet, self.connection.clock.now())
+            fleet = self._facts.judge(fleet, self.connection.context, self.connection.clock.now())
         self.fleet = fleet
         self._publish(fleet)
 

@@ -14,7 +14,10 @@ from hsmctl.screens.state.watched_repairs import WatchedRepairs
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.settings import Context
+from hsmctl.base.settings.clusters import for_cluster
 from hsmctl.change.storage import Hold, HoldsUnread
+from hsmctl.cluster.parked import intended_size
 from hsmctl.status.rules.causes import during_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
@@ -62,13 +65,15 @@ class KnownFacts:
         self.newer.clear()
         self._read = {}
 
-    def judge(self, fleet: FleetState, now: datetime) -> FleetState:
+    def judge(self, fleet: FleetState, context: Context, now: datetime) -> FleetState:
         """Return the fleet with the status of each cluster."""
         for cluster in fleet.clusters or ():
             facts = self._read.get(cluster.cluster_id)
             if facts and _serves(cluster) and not _serves(facts.cluster):  # it had no backups or metrics then
                 del self._read[cluster.cluster_id]
-        self._judged = {cluster.cluster_id: self._status(cluster, fleet, now) for cluster in fleet.clusters or ()}
+        self._judged = {
+            cluster.cluster_id: self._status(cluster, fleet, context, now) for cluster in fleet.clusters or ()
+        }
         statuses = {cluster_id: status for cluster_id, (_, status) in self._judged.items()}
         checks = dict(fleet.checks)
         for cluster_id, status in statuses.items():
@@ -92,7 +97,9 @@ class KnownFacts:
         problems = map(self.repairs.continue_list, status.problems)
         return during_repairs(problems, now, plans, is_checking=cluster_id in fleet.step_checks)
 
-    def _status(self, cluster: Cluster, fleet: FleetState, now: datetime) -> tuple[_Sources, ClusterStatus]:
+    def _status(
+        self, cluster: Cluster, fleet: FleetState, context: Context, now: datetime
+    ) -> tuple[_Sources, ClusterStatus]:
         check = fleet.check(cluster)
         status_facts = self._read.get(cluster.cluster_id)
         newer = self.newer.get(cluster.cluster_id)
@@ -103,7 +110,8 @@ class KnownFacts:
         previous = self._judged.get(cluster.cluster_id)
         if previous and previous[0].are(sources):
             return previous
-        facts = replace(with_cluster(status_facts or Facts(cluster=cluster, at=now), cluster), hold=hold)
+        size = intended_size(for_cluster(context, cluster.cluster_id, cluster.name))
+        facts = replace(with_cluster(status_facts or Facts(cluster=cluster, at=now), cluster), hold=hold, size=size)
         if newer:
             facts = replace(facts, **newer)
         return sources, cluster_status(_with_own_check(facts, check))

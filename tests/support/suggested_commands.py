@@ -183,7 +183,7 @@ def output_faults(arguments, output, commands, clusters, context_variable=None):
         elif command:
             fault = (
                 _syntax_fault(command)
-                or _choice_fault(command, typed, len(clusters))
+                or _choice_fault(command, typed, sum(not cluster.is_temporary for cluster in clusters))
                 or _subject_fault(command, typed, clusters, _text_above(output[:start]))
             )
             if fault:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.settings import Context
 
 REDUNDANT = 2
 """The fewest HSMs, and AZs, with which a cluster survives one failure."""
@@ -17,11 +16,6 @@ class IntendedSize:
 
     min_hsms: int | None = None
     min_azs: int | None = None
-
-    @classmethod
-    def of(cls, context: Context) -> IntendedSize:
-        """Read the size from the context as it applies to the cluster."""
-        return cls(context.min_hsms, context.min_azs)
 
     @property
     def hsms(self) -> int:

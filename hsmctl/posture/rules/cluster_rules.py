@@ -148,7 +148,7 @@ def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation
     found = tuple(from_status(StatusTopic.CAPACITY, quiet=not_applicable("the cluster has no HSMs"))(status, facts))
     yield from found
     measured = {each.about for each in found}
-    if facts.cluster.state.in_service and "HSMs" in measured:
+    if facts.cluster.state.in_service and "HSMs" in measured and not facts.is_parked:
         missing = (name for name in ("keys", "sessions", "users") if name not in measured)
         yield from (unknown(f"CloudWatch has no recent count of {name}", name) for name in missing)
 
