@@ -18,7 +18,7 @@ from hsmctl.base.errors import Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.clients import has_client_host
-from hsmctl.change.rules.operation import operations
+from hsmctl.change.rules.operation import Operation, OperationState, operations
 from hsmctl.cluster.io.audit_log import readable_logs
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
@@ -263,14 +263,24 @@ class EvidenceChecks(Service):
         )
         try:
             records = list(self.journal.records())
-            actions = earlier_actions(records, operations(records)).get(cluster.cluster_id, situation.actions)
-            situation = replace(situation, actions=actions)
+            known = operations(records)
+            actions = earlier_actions(records, known).get(cluster.cluster_id, situation.actions)
+            situation = replace(situation, actions=actions, interrupted=self._interrupted(cluster, known))
             situation = replace(situation, hold=self.connection.holds.of(cluster.cluster_id))
         except HsmctlError as error:
             _logger.info("the journal or the holds were not read: %s", error)
         new_ids = situation.new_hsm_ids
         findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in report.findings]
         return replace(report, findings=with_next_steps(findings, situation))
+
+    def _interrupted(self, cluster: Cluster, known: Sequence[Operation]) -> list[str]:
+        """The ids of the cluster's open operations that no process is running."""
+        own = (operation for operation in known if operation.target == cluster.cluster_id)
+        return [
+            operation.operation_id
+            for operation in own
+            if operation.state is OperationState.OPEN and not self.connection.operations.running_by(operation)
+        ]
 
     def _host_deadline(self, deadline: float) -> float:
         """A time before the deadline that leaves AWS time to report why a client host is late."""

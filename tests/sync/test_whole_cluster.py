@@ -109,7 +109,8 @@ def test_required_keys_fail_for_a_user_who_is_neither_listed_nor_accepted(world,
     ran = world.run(line, world.context())
     assert ran.code == 6
     assert "The keys of payments were not listed" in ran.out + ran.err
-    assert "config set count_only_users payments --add" in ran.out + ran.err
+    section = f"cluster.{CLUSTER}." if line.startswith("metrics") else ""
+    assert f"config set {section}count_only_users payments --add" in ran.out + ran.err
     accepted = world.run(line, world.context(count_only_users=("payments",)))
     assert accepted.code == 0
     assert "config set" not in accepted.err

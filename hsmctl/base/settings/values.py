@@ -178,7 +178,8 @@ def _waivers(raw: object, what: str, path: Path) -> tuple[Waiver, ...]:
 def _entries(raw: object, what: str, path: Path, keys: Keys) -> list[dict[str, Any]]:
     """The tables of a list; two tables cannot have the same name."""
     if isinstance(raw, dict):
-        raise UsageError(what, "not a list", f"begin each entry with two brackets: [[{_key_name(what)}]]")
+        fix = f"write its heading with two brackets, as in [[{_key_name(what)}]], or run: " + _example(what)
+        raise UsageError(what, "not a list", fix)
     places = [(f"{what}[{place}]", entry) for place, entry in enumerate(_list(raw, what))]
     rows = [_values(table(entry, where, path), keys, where, path) for where, entry in places]
     names = [row["name"] for row in rows if "name" in row]

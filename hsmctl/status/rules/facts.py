@@ -154,6 +154,7 @@ class Facts:
             hold=value_or(self.hold, None),
             observations=self.observations,
             actions=self.actions,
+            interrupted=value_or(self.open_operations, ()),
             unhealthy=[hsm.hsm_id for hsm in self.cluster.active_hsms if self.is_unhealthy(hsm.hsm_id)],
             key_counts=series.get(KEY_METRIC, {}),
             has_client_hosts=self.has_client_hosts,

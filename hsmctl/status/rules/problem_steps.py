@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.base.command import Command
 from hsmctl.base.fix import NO_FIX
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.status.rules.facts import Facts
@@ -21,6 +20,7 @@ from hsmctl.sync.rules.next_steps import (
     moving_hsm_step,
     size_steps,
     with_next_steps,
+    with_resumption,
 )
 from hsmctl.sync.rules.repair_list import Repair, listed_steps, repair_of_finding, repair_of_hsm
 from hsmctl.sync.rules.situation import Situation
@@ -64,19 +64,6 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     return replace(problem, details=finding)
 
 
-def with_resumption(problem: Problem, operation_id: str) -> Problem:
-    """The problem of a cluster that has an interrupted operation, beside which a change of HSMs would be refused."""
-    repair = problem.repair
-    if repair is None or not repair.is_done_by("hsm add", "hsm remove"):
-        return problem
-    resume = Command("operation resume", operation_id, cluster=None)
-    step = NextStep(StepAction.REPAIR, "Resume the operation", "It blocks other changes.", resume, due=True)
-    position = next(index for index, own in enumerate(problem.steps) if own.due)
-    later_steps = (replace(own, due=False) for own in problem.steps[position:])
-    steps = (*problem.steps[:position], step, *later_steps)
-    return _with_steps(problem, steps, replace(repair, due=step, alternatives=()))
-
-
 def _needs_hold(problem: Problem) -> bool:
     return problem.topic is StatusTopic.KEYS and problem.severity is not StatusSeverity.OK
 
@@ -84,10 +71,10 @@ def _needs_hold(problem: Problem) -> bool:
 def _with_hsm_steps(problem: Problem, situation: Situation, facts: Facts) -> Problem:
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == problem.about), None)
     if hsm is None or problem.topic is not StatusTopic.HSM:
-        return _with_steps(problem, _cluster_steps(problem, situation, facts))
+        return _with_steps(problem, with_resumption(_cluster_steps(problem, situation, facts), situation))
     steps: Steps = ()
     if hsm in situation.failed_hsms:
-        steps = failed_hsm_steps(hsm, situation)
+        steps = with_resumption(failed_hsm_steps(hsm, situation), situation)
     elif problem.severity is StatusSeverity.PENDING and not hsm.state.settled:
         steps = (moving_hsm_step(hsm, situation),)
     return _with_steps(problem, steps, repair_of_hsm(hsm, steps, situation))

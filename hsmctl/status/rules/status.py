@@ -43,7 +43,7 @@ from hsmctl.status.rules.fact_findings import (
 )
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, of_error, ranked
-from hsmctl.status.rules.problem_steps import add_steps, with_resumption
+from hsmctl.status.rules.problem_steps import add_steps
 from hsmctl.status.rules.starting import allow_time_to_start
 from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_last_check, of_open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceKind
@@ -93,8 +93,6 @@ def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> Cl
     findings = add_steps(
         _with_comparison(list(allow_time_to_start(_findings(facts, oldest_backup), facts)), facts), facts
     )
-    if interrupted_ids := value_or(facts.open_operations, ()):
-        findings = [with_resumption(finding, interrupted_ids[0]) for finding in findings]
     return ClusterStatus(
         cluster=facts.cluster,
         findings=with_parts(ranked(replace(finding, cluster=facts.cluster) for finding in findings), facts),

@@ -38,6 +38,7 @@ from hsmctl.sync.rules.situation import Purchase, Situation
 
 Steps = tuple[NextStep, ...]
 
+_CHANGES_OF_HSMS = frozenset({"hsm add", "hsm remove", "hsm replace", "cluster scale"})
 _LONGEST_CREATION = timedelta(hours=1)
 _COPIES = "AWS copies keys in the background."
 _ONE_IS_ENOUGH = "An HSM was added for this already, and that did not repair it."
@@ -59,7 +60,21 @@ def with_next_steps(findings: Sequence[CoverageFinding], situation: Situation) -
             replace(finding, steps=removal) if "sync hold set" in _due_verbs(finding.steps) else finding
             for finding in advised
         ]
+    if situation.interrupted:
+        advised = [replace(finding, steps=with_resumption(finding.steps, situation)) for finding in advised]
     return tuple(advised)
+
+
+def with_resumption(steps: Steps, situation: Situation) -> Steps:
+    """The steps with an interrupted operation before a change of HSMs that is due, which would be refused beside it."""
+    blocked = next((step for step in steps if _CHANGES_OF_HSMS.intersection(_due_verbs((step,)))), None)
+    if blocked is None or not situation.interrupted:
+        return steps
+    command = Command("operation resume", situation.interrupted[0], cluster=None)
+    resume = NextStep(StepAction.REPAIR, "Resume the operation", "It blocks other changes.", command, due=True)
+    position = steps.index(blocked)
+    waiting = [replace(step, due=False) for step in steps]
+    return (*waiting[:position], resume, *waiting[position:])
 
 
 def _due_verbs(steps: Steps) -> list[str]:

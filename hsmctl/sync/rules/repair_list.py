@@ -166,7 +166,7 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
         return repair
     is_added = any(other.hsm_id in bought_ids for other in situation.remaining((hsm.hsm_id,)))
     is_checked = situation.were_checked(situation.remaining((hsm.hsm_id,)))
-    is_waiting_for_hsm = repair.is_done_by("hsm add", "hsm wait") and not (is_leaving or is_added)
+    is_waiting_for_hsm = _row_verb(repair.due, steps) in ("hsm add", "hsm wait") and not (is_leaving or is_added)
     if is_waiting_for_hsm or (bought_ids and not is_added):
         current = 0
     elif is_checked or is_leaving:
@@ -219,7 +219,8 @@ class _MissingKeyRows:
             for position, (title, is_done) in enumerate(self._rows(current))
         )
         due = steps.due
-        if due.action not in (StepAction.WAIT, StepAction.EVIDENCE) and current != _WAIT:
+        comes_first = due.action in (StepAction.WAIT, StepAction.EVIDENCE) or steps.is_done_by("operation resume")
+        if not comes_first and current != _WAIT:
             due = replace(due, title=rows[current].title)
         name = "the key counts" if self._finding.name == KEY_METRIC else brief(self._finding.name)
         is_running = steps.is_done_by("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
@@ -233,7 +234,7 @@ class _MissingKeyRows:
 
     def _current(self) -> int:
         steps = self._steps
-        if (position := _ROWS_BY_VERB.get(_verb(steps.due))) is not None:
+        if (position := _ROWS_BY_VERB.get(_row_verb(steps.due, self._finding.steps))) is not None:
             return position
         states = {hsm.hsm_id: hsm.state for hsm in self._situation.cluster.hsms}
         if any(states.get(hsm_id) is HsmState.DELETE_IN_PROGRESS for hsm_id in self._faulty_ids):
@@ -291,6 +292,13 @@ class _MissingKeyRows:
 
 def _is_adding(situation: Situation) -> bool:
     return any(hsm.state is HsmState.CREATE_IN_PROGRESS for hsm in situation.cluster.hsms)
+
+
+def _row_verb(due: NextStep, steps: Sequence[NextStep]) -> str:
+    """The verb that says whose turn it is: a resumption belongs to the row of the step that it blocks."""
+    if _verb(due) == "operation resume":
+        return _verb(steps[steps.index(due) + 1])
+    return _verb(due)
 
 
 def _verb(step: NextStep) -> str:

@@ -99,6 +99,8 @@ class Situation:
     key_counts: Samples = field(default_factory=dict)
     has_client_hosts: bool = False
     price_per_hour: Decimal | None = None
+    interrupted: Sequence[str] = ()
+    """The ids of the cluster's open operations that no process is running."""
 
     @cached_property
     def problems(self) -> tuple[OpenProblem, ...]:
