@@ -300,6 +300,11 @@ def test_the_advice_for_a_crypto_user_with_mfa_lets_the_check_pass(account: Acco
     assert account.run(f"sync check {STAGING} --require-keys").code == ExitCode.OK
 
 
+def test_a_command_that_takes_an_mfa_key_advises_it(account: Account) -> None:
+    account.hsms[STAGING].each(lambda users: users.update(admin=Stored("admin", ADMIN_PASSWORD, mfa=True)))
+    assert "--admin-key FILE" in account.run(f"user create ann --role admin --cluster {STAGING}").err
+
+
 def shared_places(account: Account) -> list[str]:
     rows = account.run("doctor --no-assumptions -o json").document["data"]
     return [row["next_step"].split()[3] for row in rows if "five runs" in row["says"]]

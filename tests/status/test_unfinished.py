@@ -13,6 +13,7 @@ from support.schema_check import validate
 from support.screens.operation_world import BEGUN, with_operation
 from support.world import ACCOUNT, CLUSTER, NOW, REGION, FakePlane, World, lab_context, three_hsms
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Unreachable
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -148,3 +149,12 @@ def test_the_key_and_files_of_an_abandoned_integration_are_removed_as_printed(tm
         remove_as_printed(world.run, left)
         assert world.host.files == BARE
         assert "web-ec" not in world.do("key list").out
+
+
+def test_a_sync_check_advises_no_new_hsm_beside_an_interrupted_operation():
+    cluster = three_hsms()
+    hsms = (cluster.hsms[0], replace(cluster.hsms[1], state=HsmState.DEGRADED))
+    world = with_operation(World(plane=FakePlane(replace(cluster, hsms=hsms))), CLUSTER)
+    ran = hsmctl(world, "sync", "check", "--via", "control")
+    assert f"next: {RESUME}" in ran.out
+    assert "next: hsmctl hsm add" not in ran.out

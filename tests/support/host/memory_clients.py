@@ -15,7 +15,7 @@ from datetime import datetime, timedelta
 from hashlib import sha256
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, MfaRequired, PinRefused, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.host.approval import Approval, SigningKey
 from hsmctl.host.rules.client_check import ClientConfiguration, ClientState, Component, ConfiguredCluster
@@ -335,7 +335,7 @@ class MemoryConsole:
         user = find(self.users(), login.user)
         check_may_log_in(user, role)
         if user.mfa and factor is None:
-            raise Denied(f"user {user.name}", "it has a second factor", "--admin-key FILE")
+            raise MfaRequired(f"user {user.name}", "it has a second factor")
         self._cluster.attempts.append(login.user)
         for hsm in self._cluster.reached():
             held = self._cluster.users[hsm]
