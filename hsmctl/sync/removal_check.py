@@ -72,7 +72,7 @@ class RemovalCheck(Service):
         if not has_keys(cluster):
             return plan
         last_copy_reason = waivers.get(SafetyCheck.LAST_COPY, "")
-        risks = self._risks(cluster, _leaving(deletions[0], plan))
+        risks = self._risks(cluster, _leaving(deletions[0], plan), for_plan=True)
         unchecked_reason = waivers.get(SafetyCheck.COUNTS) or last_copy_reason
         steps = []
         for step in plan.steps:
@@ -104,12 +104,12 @@ class RemovalCheck(Service):
             risks = self._risks(cluster, inputs.leaving)
         return with_earlier_waiver(no_last_copy(cluster.cluster_id, risks, inputs), planned)
 
-    def _risks(self, cluster: Cluster, hsm_ids: Collection[str]) -> RemovalRisks:
+    def _risks(self, cluster: Cluster, hsm_ids: Collection[str], *, for_plan: bool = False) -> RemovalRisks:
         """What the removal of these HSMs can destroy, by a new check and the problems that it leaves open."""
         leaving = {*hsm_ids} - {hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed}
         if not leaving:
             return RemovalRisks(basis="AWS could not create it, so it holds no keys")
-        return _Search(self, cluster, leaving).risks()
+        return _Search(self, cluster, leaving).risks(for_plan=for_plan)
 
 
 class _Search:
@@ -124,8 +124,8 @@ class _Search:
         self._failure = ""
         self._obstacle = ""
 
-    def risks(self) -> RemovalRisks:
-        """Search until nothing is at risk, or waiting cannot help."""
+    def risks(self, *, for_plan: bool) -> RemovalRisks:
+        """Search until nothing is at risk, or waiting cannot help. Only a plan has warnings."""
         began = self._service.clock.now()
         first_listed: dict[str, int] = {}
         shown_ids: set[str] = set()
@@ -166,7 +166,7 @@ class _Search:
             owners_to_list=owners_to_list,
             obstacle=self._obstacle,
             rests_on_counts=report.evidence.keys is None or bool(report.evidence.unlisted_owners),
-            may_hide_loss=self._may_hide_loss(report.evidence),
+            may_hide_loss=for_plan and self._may_hide_loss(report.evidence),
             password_command=self._password_command(owners_to_list or report.evidence.unlisted_owners),
         )
 
@@ -184,7 +184,8 @@ class _Search:
         counts = {sample.value for samples in evidence.series.get(KEY_METRIC, {}).values() for sample in samples}
         if len(counts) != 1:
             return True
-        return has_key_changes(self._service.use(EvidenceChecks).logs(evidence, evidence.active, SETTLED, None))
+        logs = self._service.use(EvidenceChecks).logs(evidence, evidence.active, SETTLED, None)
+        return len(logs) < len(evidence.active) or has_key_changes(logs)
 
     def _check(self) -> CoverageReport:
         """Users need only a client host, keys also a stored login."""

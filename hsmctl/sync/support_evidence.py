@@ -21,7 +21,7 @@ from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.past_check import Cell, PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, CoverageFinding, EvidenceKind
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, CoverageFinding
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
@@ -123,13 +123,13 @@ def _coverage(report: CoverageReport) -> Mapping[str, object]:
             }
             for hsm in report.hsms
         ],
-        "other_problems": [_location(problem) for problem in report.problems if problem.kind is not EvidenceKind.KEY],
+        "other_problems": [_location(problem) for problem in report.problems if not problem.references],
     }
 
 
 def _reported_keys(report: CoverageReport, *, names: bool) -> Iterator[Mapping[str, object]]:
     """The keys that cloudhsm-cli reports as inconsistent, numbered; the halves of a pair are two."""
-    keys_by_reference = {key.reference: key for key in report.evidence.keys or ()}
+    keys_by_reference = {key.reference: key for key in report.evidence.known_keys}
     problem_keys = (
         (finding, keys_by_reference[reference]) for finding in report.problems for reference in finding.references
     )

@@ -37,6 +37,7 @@ def test_no_alarm_until_a_listed_key_is_lost(scale):
         hsmctl("lab fault inject backup-taken")
         parked = data("cluster show parked", "cluster_id")
         hsmctl(f"cluster scale parked --to 0 --allow-outage night --confirm {parked[-6:]}")
+        hsmctl("config unset cluster.parked.min_hsms cluster.parked.min_azs")
         hsmctl(f"kms store create vault --cluster {busy}")
         hsmctl("kms store connect vault")
 

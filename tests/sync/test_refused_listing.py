@@ -94,6 +94,13 @@ def test_the_key_counts_as_a_last_copy(world, message):
     assert "--allow-last-copy" in world.run("hsm", "remove", HSMS[0], "--allow-unequal", "test", "--dry-run").out
 
 
+@pytest.mark.parametrize("message", MESSAGES)
+def test_the_evidence_for_aws_support_has_the_key(world, message):
+    world.consoles.message = message
+    world.run("sync", "evidence", "--out", str(world.folder / "case.json"))
+    assert '"cause": "missing"' in (world.folder / "case.json").read_text()
+
+
 def test_a_refusal_while_an_hsm_leaves_is_unknown(world):
     cluster = world.plane.held[CLUSTER]
     leaving = replace(cluster.hsms[2], state=HsmState.DELETE_IN_PROGRESS)

@@ -307,14 +307,14 @@ def unseen_loss_warnings(risks: RemovalRisks) -> Iterator[str]:
     owners = printable(", ".join(sorted(risks.unlisted_owners))) or "any crypto user"
     fix = "set up a client host and stored passwords: " + Command("config setup", cluster=None)
     if risks.unlisted_owners == (KMS_USER,):
-        fix = "wait until no key has been created or deleted for an hour"
+        fix = "wait until hsmctl can read in the counts and audit logs that no key has come or gone for an hour"
     elif risks.failure:
         fix = "fix what " + Command("sync check", cluster=SAME_CLUSTER) + " reports"
     elif risks.password_command:
         fix = "say where their passwords are stored: " + risks.password_command
     yield (
-        f"keys of {owners} that no remaining HSM has would be lost: they were not listed, and the counts are not"
-        " steady enough to rule that out. To be sure, " + fix
+        f"keys of {owners} that no remaining HSM has would be lost: they were not listed, and the counts cannot"
+        " rule that out. To be sure, " + fix
     )
 
 
