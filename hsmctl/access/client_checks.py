@@ -146,6 +146,8 @@ class ClientChecks(Service):
         client = Subject(Topic.CLIENT, host)
         addresses = Subject(Topic.ADDRESSES, host)
         errors = [finding for finding in findings if _is_setup_error(finding)]
+        if not cluster.member_count:  # that no address leads to an HSM is then not the fault of the host
+            errors = [error for error in errors if error.what != "addresses"]
         if any(error.component == "cli" and error.what != "connection" for error in errors):
             errors = [error for error in errors if error.what != "connection"]  # it only follows from the other
         failures = [f"client {host}: {finding.says}" for finding in errors]

@@ -222,8 +222,7 @@ class SyncChecks(Service):
         memory = checks.recall(cluster)
         report = checks.read(cluster, levels, memory, host, deadline, may_prompt=may_prompt, absent_users=absent_users)
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
-        if cluster.member_count:  # `status` sees by itself that there is no HSM, and when that ends
-            self._remember(cluster.cluster_id, memory, report.observation)
+        self._remember(cluster.cluster_id, memory, report.observation)
         report = checks.with_steps(cluster, report, memory)
         self._record(past_evidence(report, report.observation.at if report.observation else began), frozenset())
         return report
