@@ -397,6 +397,8 @@ def _same_users(old_reference: str, spec: KeySpec, token_inputs: Mapping[str, st
         what="every user of the old key gets the new one",
         problem="a user of the old key lacks the new one",
         holds=True,
+        unknown=True,
+        why="still to be checked, before the old key is disabled",
         inputs={**token_inputs, **SameUsersInputs(old_reference=old_reference, new_id=spec.key_id.hex()).stored()},
     )
 
