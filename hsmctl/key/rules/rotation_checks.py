@@ -72,6 +72,7 @@ def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) 
     return replace(
         planned,
         holds=not left_out,
+        unknown=False,
         why=f"it is not shared with {', '.join(left_out)}" if left_out else "",
         fix="abandon the operation, run "
         + Command("key share", new.reference, cluster=SAME_CLUSTER, options={"--with": tuple(left_out)})

@@ -47,7 +47,8 @@ def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str], *, ne
     With `needs_list`, equal counts are enough only for the users whose keys need not be listed.
     """
     counts = {name: count for name, count in evidence.counts.get(KEY_METRIC, {}).items() if name in lost | left}
-    partly = tuple(sorted({key.label for key in evidence.keys or () if key.token and key.coverage != FULL}))
+    uneven_keys = [key for key in evidence.known_keys if key.token and key.coverage != FULL]
+    partly = tuple(sorted({key.label or key.reference or "an unnamed key" for key in uneven_keys}))
     which = f"not on every HSM: {some(partly)}" if partly else ""
     if left <= counts.keys() and (more := max(counts.values()) - max(counts[name] for name in left)):
         says = f"a failed HSM holds {counted(more, 'key')} more than any remaining one (from key counts)"
