@@ -1,4 +1,4 @@
-"""Reads a temporary cluster through a client host.
+"""Reads a temporary cluster through a client host, and what changed in the original cluster around the backup.
 
 If the host's cloudhsm-cli takes a second configuration file, its own file stays as it is. Otherwise the cluster is
 added to that file while it is read, with the documented `configure-cli add-cluster`.
@@ -6,13 +6,20 @@ added to that file while it is read, with the documented `configure-cli add-clus
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.hints import ADDRESS, set_client
 from hsmctl.base.text_format import counted
+from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
 from hsmctl.host.io.cli_console import CliConsole
@@ -21,8 +28,12 @@ from hsmctl.net.rules.endpoint import named_client
 from hsmctl.recovery.io.drill_hosts import HostDrillFiles
 from hsmctl.recovery.rules.drill import RestoredContents
 from hsmctl.recovery.rules.drill_steps import DrillClient
+from hsmctl.recovery.rules.interim import InterimEvidence, log_period
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
 from hsmctl.sync.key_listing import KeyListings
+
+_INTERIM_SECONDS = 300.0
+"""Time limit for each reading of the original cluster; the temporary one is billed meanwhile."""
 
 
 class DrillReader(Service):
@@ -51,6 +62,41 @@ class DrillReader(Service):
         finally:
             with suppress(HsmctlError):  # a later step tries again, after the HSMs are deleted
                 self.unconfigure(host, cluster.cluster_id, own_file=own_file)
+
+    def read_interim(
+        self, host: str, manifest: Manifest, backup_at: datetime, failed_users: Collection[str]
+    ) -> InterimEvidence:
+        """The logs and today's contents of the original cluster, which may be gone. No failed login is repeated."""
+        evidence = self._logs(manifest.cluster_id, *log_period(manifest.taken_at, backup_at))
+        users = tuple(user for user in manifest.listed_by if user not in failed_users)
+
+        def read_today() -> RestoredContents:
+            with self.connection.console.open(manifest.cluster_id, host) as console:
+                return self._contents(console, replace(manifest, listed_by=users))
+
+        if manifest.taken_at <= backup_at:
+            with suppress(HsmctlError):  # the logs decide alone, or the result says that it cannot tell
+                today = within(read_today, host, clock=self.clock, deadline=self.clock.monotonic() + _INTERIM_SECONDS)
+                evidence = replace(evidence, today=(*today.users, *today.keys))
+        return evidence
+
+    def _logs(self, cluster_id: str, since: datetime, until: datetime) -> InterimEvidence:
+        audit = self.use(AwsAuditLog)
+        try:
+            hsm_ids = [stream for stream in audit.streams(cluster_id, since) if stream != cluster_id]
+        except HsmctlError as error:
+            return InterimEvidence(log_failure=str(error))
+        logs = {}
+        failure = ""
+        read = partial(audit.entries, cluster_id, since=since, until=until)
+        for hsm_id, outcome in each(
+            hsm_ids, read, clock=self.clock, deadline=self.clock.monotonic() + _INTERIM_SECONDS
+        ):
+            if isinstance(outcome, Failed):
+                failure = str(outcome.error)
+            else:
+                logs[hsm_id] = outcome.value.entries
+        return InterimEvidence(logs=logs, log_failure=failure)
 
     def unconfigure(self, host: str, cluster_id: str, *, own_file: bool) -> None:
         """Remove the configuration of a temporary cluster, if the host has one."""

@@ -48,7 +48,7 @@ from hsmctl.recovery.rules.drill import (
     DrillResult,
     DrillVerdict,
     drill_results,
-    judged,
+    judge_drill,
     origin,
     ready_backups,
 )
@@ -63,6 +63,7 @@ from hsmctl.recovery.rules.drill_steps import (
     drill_steps,
 )
 from hsmctl.recovery.rules.finding import MORE_QUOTA
+from hsmctl.recovery.rules.interim import InterimEvidence
 from hsmctl.status.rules.drill_leftovers import NOUN, SOURCE_TAG, TAG, TEMPORARY, DrillLeftover, leftovers
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
@@ -303,7 +304,12 @@ class Drills(Service):
         restored = self.use(DrillReader).read(client.host, cluster, manifest, own_file=bool(client.own_file))
         if manifest.hidden_keys and not restored.unread:
             restored = replace(restored, count=(yield from self._count(cluster)))
-        return judged(base, manifest, restored)
+        result = judge_drill(base, manifest, restored, InterimEvidence())
+        if not result.differences:
+            return result
+        yield "looking for changes between the manifest and the backup"
+        evidence = self.use(DrillReader).read_interim(client.host, manifest, base.backup_at, restored.unread.keys())
+        return judge_drill(base, manifest, restored, evidence)
 
     def _count(self, cluster: Cluster) -> Wait[int | None]:
         """CloudWatch's count of the cluster's token keys; None if it does not arrive."""
@@ -345,7 +351,7 @@ def _is_signed(signed: VerifiedManifest) -> Precondition:
 def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -> Iterator[str]:
     yield "if the restore test is interrupted, the temporary cluster is billed until you resume the operation"
     if manifest_at > backup_at:
-        yield f"the backup of {instant(backup_at)} is older than the manifest: newer keys and users count as missing"
+        yield f"the backup of {instant(backup_at)} is older than the manifest: newer keys and users are not tested"
     if not client.own_file:
         yield f"while the keys are read, other users of cloudhsm-cli on {client.name} must give --cluster-id"
 

@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
 
 from hsmctl.aws.cluster import Backup, BackupState
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
 from hsmctl.base.stored_commands import restore_advice, stored_commands
-from hsmctl.base.text_format import age, counted, user_names
+from hsmctl.base.text_format import age, counted, printable, some, user_names
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.cluster.rules.past_drills import RECORD
-from hsmctl.recovery.rules.manifest import BackupDifference, Manifest, ManifestEntry, Mismatch, differences
+from hsmctl.recovery.rules.interim import Blame, Interim, InterimEvidence
+from hsmctl.recovery.rules.manifest import USER, BackupDifference, Manifest, ManifestEntry, Mismatch, differences
 
 _MOST_DIFFERENCES = 1_000
 
@@ -75,36 +76,74 @@ class RestoredContents:
     """CloudWatch's count of all token keys, if it was needed and arrived."""
 
 
-def judged(base: DrillResult, manifest: Manifest, restored: RestoredContents) -> DrillResult:
-    """The result with its verdict. A known difference counts more than keys that could not be read."""
+def judge_drill(
+    base: DrillResult, manifest: Manifest, restored: RestoredContents, evidence: InterimEvidence
+) -> DrillResult:
+    """The result with its verdict. It fails only for what the cluster is known to have had at the backup's time."""
     wanted_keys = manifest.keys_seen_by({*manifest.listed_by} - restored.unread.keys())
-    found, more = differences((*manifest.users, *wanted_keys), (*restored.users, *restored.keys))
-    found = (*found, *_fewer_hidden(manifest, restored))
-    notes = tuple(_limits(manifest, restored, more))
-    if found:
-        says = str(found[0]) + (f", and {counted(len(found) - 1, 'more difference')}" if found[1:] else "")
-        notes = (_time_between(manifest.taken_at, base.backup_at), *notes)
-        if manifest.taken_at > base.backup_at:
-            # An older backup would lack the keys made in between too.
-            base = replace(base, fix="after the next backup: " + Command("backup drill", cluster=base.cluster_id))
-        return replace(base, verdict=DrillVerdict.FAILED, says=says, differences=found[:_MOST_DIFFERENCES], notes=notes)
+    entries = (*restored.users, *restored.keys)
+    all_differences, more = differences((*manifest.users, *wanted_keys), entries)
+    interim = Interim(manifest, base.backup_at, entries, evidence)
+    by_blame: dict[Blame, list[BackupDifference]] = {blame: [] for blame in Blame}
+    for difference in all_differences:
+        by_blame[interim.blame(difference)].append(difference)
+    if restored.count is not None and (hidden := max(0, restored.count - len(restored.keys))) < manifest.hidden_keys:
+        says = f"{hidden:,} in the backup, {manifest.hidden_keys:,} in the manifest (from key counts)"
+        difference = BackupDifference(mismatch=Mismatch.MISSING, kind="keys", name="of other users", says=says)
+        by_blame[interim.blame_count(manifest.hidden_keys - hidden)].append(difference)
+    absent = [change for change in by_blame[Blame.CHANGE] if change.mismatch is not Mismatch.ATTRIBUTES]
+    absent_users = {change.name for change in absent if change.kind == USER}
+    restored = replace(
+        restored, unread={user: why for user, why in restored.unread.items() if user not in absent_users}
+    )
+    base = replace(
+        base, notes=(*_interim_notes(by_blame, manifest.taken_at, base.backup_at), *_limits(manifest, restored, more))
+    )
+    if faults := by_blame[Blame.BACKUP]:
+        if manifest.taken_at > base.backup_at:  # an older backup is even further from the manifest
+            base = replace(base, fix=_after_next_backup(base))
+        return replace(_with_differences(base, faults), verdict=DrillVerdict.FAILED)
+    if unclear := by_blame[Blame.UNKNOWN]:
+        result = _with_differences(base, unclear)
+        why = interim.log_doubt or "the audit logs do not show it"
+        says = f"{result.says}; cannot tell whether the cluster was like that when the backup was taken: {why}"
+        sign = Command("recovery manifest", cluster=base.cluster_id, options={"--sign": Blank("KEY")})
+        return replace(result, says=says, fix=sign + "; " + _after_next_backup(base))
+    key_count = len(wanted_keys) - sum(bool(change.reference) for change in absent)
+    return _without_differences(base, manifest, restored, len(manifest.users) - len(absent_users), key_count)
+
+
+def _with_differences(base: DrillResult, named: Sequence[BackupDifference]) -> DrillResult:
+    says = str(named[0])
+    if len(named) > 1:
+        says += f", and {counted(len(named) - 1, 'more difference')}"
+    return replace(base, says=says, differences=tuple(named[:_MOST_DIFFERENCES]))
+
+
+def _without_differences(
+    base: DrillResult, manifest: Manifest, restored: RestoredContents, user_count: int, key_count: int
+) -> DrillResult:
+    """The result if this many users and keys of the manifest came back, and nothing is known to be lost."""
     if restored.unread:
         users = user_names([*restored.unread])
         fix = f"use the password that {users} had at the time of the backup, and repeat the restore test"
-        restored_keys = f" and {counted(len(wanted_keys), 'key')}" if wanted_keys else ""
-        return replace(base, says=f"the users{restored_keys} were restored, but {_unread_keys(restored)}", fix=fix)
-    scope = manifest.scope
-    keys = (
-        scope.keys if scope.complete else f"the {counted(len(manifest.keys), 'key')} of {user_names(scope.listed_by)}"
-    )
-    says = f"restored {counted(len(manifest.users), 'user')} and {keys}"
-    return replace(base, verdict=DrillVerdict.PASSED, says=says, fix="", notes=notes)
+        restored_keys = f" and {counted(key_count, 'key')}" if key_count else ""
+        return replace(
+            base, says=f"the users{restored_keys} were restored, but {_unread_keys(restored)}", fix=fix, notes=()
+        )
+    if manifest.keys and not key_count and (restored.keys or manifest.taken_at > base.backup_at):
+        says = "the cluster had none of the manifest's keys when the backup was taken, so no key was compared"
+        return replace(base, says=says, fix=_after_next_backup(base))
+    keys = manifest.scope.keys
+    if key_count < len(manifest.keys):
+        keys = f"{key_count:,} of the manifest's {counted(len(manifest.keys), 'key')}, all that existed then"
+    elif not manifest.scope.complete:
+        keys = f"the {counted(key_count, 'key')} of {user_names(manifest.listed_by)}"
+    return replace(base, verdict=DrillVerdict.PASSED, says=f"restored {counted(user_count, 'user')} and {keys}", fix="")
 
 
-def _fewer_hidden(manifest: Manifest, restored: RestoredContents) -> Iterator[BackupDifference]:
-    if restored.count is not None and (hidden := max(0, restored.count - len(restored.keys))) < manifest.hidden_keys:
-        says = f"{hidden:,} in the backup, {manifest.hidden_keys:,} in the manifest (from key counts)"
-        yield BackupDifference(mismatch=Mismatch.MISSING, kind="keys", name="of other users", says=says)
+def _after_next_backup(result: DrillResult) -> str:
+    return "after the next backup: " + Command("backup drill", cluster=result.cluster_id)
 
 
 def _limits(manifest: Manifest, restored: RestoredContents, more: int) -> Iterator[str]:
@@ -125,10 +164,19 @@ def _unread_keys(restored: RestoredContents) -> str:
     return "; ".join(f"the keys of {user} could not be read: {why}" for user, why in restored.unread.items())
 
 
-def _time_between(manifest: datetime, backup: datetime) -> str:
-    if manifest > backup:
-        return f"the manifest is {age(manifest, backup)} newer than the backup: keys made in between count as missing"
-    return f"the manifest is {age(backup, manifest)} older than the backup: keys deleted in between count as missing"
+def _interim_notes(
+    by_blame: Mapping[Blame, Sequence[BackupDifference]], manifest_at: datetime, backup_at: datetime
+) -> Iterator[str]:
+    """Name the differences that are not held against the backup."""
+    if not any(by_blame.values()):
+        return
+    if manifest_at > backup_at:
+        yield f"the manifest is {age(manifest_at, backup_at)} newer than the backup"
+    else:
+        yield f"the manifest is {age(backup_at, manifest_at)} older than the backup"
+    for blame, says in ((Blame.CHANGE, "created, changed or deleted"), (Blame.UNKNOWN, "may have changed")):
+        if names := [printable(f"{difference.kind} {difference.name}") for difference in by_blame[blame]]:
+            yield f"{says} in between: {some(names)}"
 
 
 def drill_results(records: Iterable[Mapping[str, Any]]) -> dict[str, DrillResult]:

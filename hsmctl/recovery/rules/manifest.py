@@ -14,6 +14,8 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser, Role
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
+USER = "user"
+"""The `kind` of a user's entry."""
 _POINT_BYTES = (133, 97, 65, 57, 32)
 """Lengths of bare EC points. Some releases print a DER header before them."""
 
@@ -104,7 +106,7 @@ def user_entries(users: Iterable[HsmUser]) -> tuple[ManifestEntry, ...]:
     """The entries of these users."""
     return tuple(
         ManifestEntry(
-            kind="user",
+            kind=USER,
             name=user.name,
             attributes={"role": user.role, "locked": user.locked, "mfa": user.mfa, "quorum": user.quorum},
         )

@@ -381,7 +381,6 @@ class Token:
             taken_at=taken_at,
             user=self._user,
             total=total,
-            vendor=self._vendor,
             unreadable=tuple(unreadable),
         )
 

@@ -85,8 +85,6 @@ class Inventory:
     user: str
     total: int | None = None
     """All token objects on the replica, whoever owns them; None if it does not report the number."""
-    vendor: str = ""
-    """The manufacturer that the token reports; vendors report different attributes."""
     unreadable: tuple[str, ...] = ()
     """The library's error for each object that it found and refused to read."""
     keys_by_user: Mapping[str, tuple[Key, ...]] = field(default_factory=dict, compare=False)

@@ -13,11 +13,12 @@ from dataclasses import replace
 from support.access.approval_files import write_key
 from support.command_run import hsmctl
 from support.host.memory_clients import MemoryClients, MemoryConsole, MemoryConsoles
-from support.world import CLUSTER, NOW, FakePlane, MemoryJournal, World, three_hsms
+from support.world import CLUSTER, HSMS, NOW, FakePlane, MemoryJournal, World, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.errors import Unreachable
+from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.reported import ReportedKey
 
@@ -139,6 +140,12 @@ class DrillWorld(World):
         self.backup = deepcopy(self.consoles.cluster)
         self.consoles = RestoredConsoles(self)
         self.clients = ClientsWithIds(self.clients.hosts, self.clock.now)
+        self.log(self.plane.backup_list[0].created, "CN_BACKUP_BEGIN")
+        self.log(NOW, "CN_LOGIN")
+
+    def log(self, at, opcode, **subject):
+        entries = self.audit.logs.setdefault(HSMS[0], [])
+        entries.append(AuditEntry(at=at, sequence=len(entries), opcode=opcode, code=0, response="", **subject))
 
     def run(self, *words, **more):
         return hsmctl(self, *map(str, words), folder=self.folder, **more)
