@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import DENIED, IamDenial, translated
 from hsmctl.aws.secret_formats import password_in, with_password
-from hsmctl.base.command import AwsCommand
+from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind
 from hsmctl.base.text_format import shell_word
@@ -28,6 +28,21 @@ _KEY_DENIED = re.compile(r"Access to KMS|perform: kms:|Service: (AWSKMS|Kms)")
 """A refusal by the KMS key has the same error code as one by IAM; only AWS's message tells them apart."""
 _KEY_FIX = "allow kms:Decrypt on its KMS key, and kms:GenerateDataKey and kms:Encrypt to save; check the key policy too"
 _LABELLING = ("UpdateSecretVersionStage", "PutSecretValue")
+_READING = ("GetSecretValue", "GetParameter")
+
+
+class PasswordDenial(IamDenial):
+    """IAM does not allow reading the secret or parameter of a password."""
+
+    def __init__(self, what: str, why: str, place: str) -> None:
+        super().__init__(what, why, reading_policy_hint([place]))
+        self.place = place
+
+
+def reading_policy_hint(places: Sequence[str]) -> str:
+    """How to get a policy that reads these passwords, whether or not the context names them yet."""
+    command = Command("iam policy", "viewer", cluster=None, options={"--secret": tuple(places)})
+    return "add a policy to your role that can read it and cannot change it: " + command
 
 
 class AwsPassword:
@@ -249,6 +264,14 @@ class AwsPassword:
             "label replaced-TIME that is older than every backup: " + describe + ", then " + remove
         )
 
+    def _denial(self, operation: str, why: str) -> IamDenial:
+        """IAM's refusal, with the policy that allows the request; a pending password is read only to change one."""
+        what = f"{self._source.kind}:{operation} denied"
+        if operation in _READING and not self._pending:
+            return PasswordDenial(what, why, f"{self._source.kind}:{self._name}")
+        command = Command("iam policy", "viewer", cluster=None, options={"--sink": self._current.word})
+        return IamDenial(what, why, "add a policy to your role that can read and save this password: " + command)
+
     def _call(self, operation: str, **request: object) -> Any:  # noqa: ANN401 - boto3's answer
         """AWS's answer; None if what is read does not exist, or what is created does."""
         from botocore import xform_name
@@ -265,6 +288,8 @@ class AwsPassword:
                     return None
                 if code in _KEY or _KEY_DENIED.search(why):
                     raise Denied(self.says, why, _KEY_FIX) from error
+                if code in DENIED:
+                    raise self._denial(operation, why) from error
                 if code == "LimitExceededException" and operation in _LABELLING:
                     raise Conflict(self.says, why, self._labels_fix()) from error
                 if code in _REFUSED:

@@ -27,8 +27,9 @@ def password_statements(
     context: Context,
     sinks: Sequence[Source] = (),
     crypto_users: Collection[str] = (),
+    readable: Sequence[Source] = (),
 ) -> Iterator[Statement]:
-    """What a role needs for the passwords that are in AWS; the `sinks` can be read and saved.
+    """What a role needs for the passwords in AWS; the `sinks` can be read and saved, the `readable` only read.
 
     Every role that uses keys reads the passwords of the context's crypto users and of these further `crypto_users`. A
     provisioner reads and saves all passwords, break-glass reads all, and the role kms reads all and saves that of
@@ -39,6 +40,7 @@ def password_statements(
     read_sources = [
         *(source for settings in clusters for source in _sources_to_read(role, settings, crypto_users)),
         *sinks,
+        *readable,
     ]
 
     def arns(kind: SourceKind, sources: Sequence[Source | None], suffix: str = "") -> tuple[str, ...]:

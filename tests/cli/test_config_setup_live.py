@@ -1,10 +1,14 @@
 """`config setup` on a lab that is reached as AWS is: two client hosts, and two crypto users with keys."""
 
 import os
+import re
 from dataclasses import dataclass, field
+from functools import partial
 from types import SimpleNamespace
 
+import boto3
 import pytest
+from support.aws.attached_policies import AttachedPolicies
 from support.forked_runs import data, hsmctl, shell
 from support.lab.rehearsal import rehearsal
 
@@ -125,7 +129,7 @@ def test_the_other_hosts_are_recorded_by_the_printed_command(path):
     assert "Not recorded" not in hsmctl("config setup --record-host all").err
     assert list(logins(path)) == ["app1", "app2"]
     assert not logins(path)["app2"]
-    assert "app2" in hsmctl("net explain").out
+    assert "app2" in hsmctl("net explain -c prod").out
 
 
 def test_all_hosts_get_a_login(path):
@@ -159,6 +163,48 @@ def test_an_option_that_does_not_work_fails_the_run(path):
     assert "no working client host" in ended.err
     assert "hunter2" not in hsmctl("config setup --password-source ops_cu=hunter2", (ExitCode.USAGE,)).text
     assert not read(path)["prod"].clients
+
+
+def test_the_cluster_is_found_past_a_denied_region(path, monkeypatch):
+    fault_id = data("lab fault inject region-denied --region us-west-2", "fault_id")
+    monkeypatch.setenv("AWS_REGION", "us-west-2")
+    assert "us-west-2 (cloudhsm:DescribeClusters denied)" in hsmctl("config setup").err
+    assert read(path)["prod"].region == "us-east-1"
+    hsmctl(f"lab fault clear {fault_id}")
+
+
+def test_the_printed_policies_are_enough_from_an_empty_home(lab, path, monkeypatch):
+    aws = boto3.Session()
+    ops_password = (lab.folder / "lab/secrets/ops_cu").read_text().strip()
+    billing_password = (lab.folder / "billing.pin").read_text().strip()
+    aws.client("secretsmanager").create_secret(Name="hsm/ops", SecretString=ops_password)
+    aws.client("ssm").put_parameter(Name="/hsm/billing", Value=billing_password, Type="SecureString")
+    role = AttachedPolicies(path.parent, lab.settings["account_id"])
+    run = partial(hsmctl, prepare=role.enforce)
+    sources = "--password-source ops_cu=secretsmanager:hsm/ops --password-source billing=ssm:/hsm/billing"
+    options = f"--emulator --ssh-config {lab.settings['ssh_config']} --host app1"
+    setup = f"config setup {options} {sources} --test-passwords"
+
+    hsmctl("lab fault inject zone-unsupported")
+    monkeypatch.delenv("HSMCTL_LAB_HOME")  # it would choose the lab's own context
+    role.attach(hsmctl("iam policy viewer").out)
+    advice = re.findall(r"hsmctl (.*iam policy .*)", run(setup, (ExitCode.PARTIAL,)).err)[-1]
+    role.attach(run(advice).out)
+    assert not role.allows("secretsmanager:PutSecretValue")
+    assert not role.allows("ssm:PutParameter")
+    run(setup)
+    assert re.search(r"in all \d+ keys of 2 crypto users", run("sync check").out)
+    assert not role.denied
+
+    run("config set read_only false")
+    role.attach(run("iam policy scaler").out)
+    run("key generate EC --label receipts")
+    run(f"key sign receipts {path} --out receipts.sig")
+    assert "does not list CloudHSM in us-east-1b" not in run("hsm add").err  # it has an HSM there
+    assert "--zone us-east-1a" in run("hsm add --zone us-east-1b", (ExitCode.CONFLICT,)).err
+    monkeypatch.undo()
+    hsmctl("lab fault clear --all")
+    assert not role.denied
 
 
 @pytest.mark.slow

@@ -32,8 +32,11 @@ def lab() -> Iterator[Rehearsal]:
     aws.cache_clear()
 
 
-def procedure(lab: Rehearsal, page: str, heading: str) -> ManualPage:
-    return ManualPage(page, lab, CONFIG, READER, procedure=heading)
+def procedure(lab: Rehearsal, page: str, heading: str, *policies: str) -> ManualPage:
+    followed = ManualPage(page, lab, CONFIG, READER, procedure=heading)
+    if policies:
+        followed.allow_only(*policies)
+    return followed
 
 
 def output(results: dict[str, Ended], words: str) -> str:
@@ -94,6 +97,7 @@ def application(lab: Rehearsal, pin: str) -> Iterator[Application]:
 
 def test_create_a_cluster(lab: Rehearsal) -> None:
     page = procedure(lab, "first-cluster", "What you need")
+    page.allow_only()
     assert PUBLISHED_ROOTS["AWS CloudHSM Root G1"] in page.text
     page.leave_out("--trust-anchor", "-in orders.csr", "--signed-cert")  # the second cluster has an offline CA
     results = page.follow()
@@ -112,6 +116,7 @@ def test_connect_to_an_existing_cluster(lab: Rehearsal) -> None:
         lab,
         "first-look.toml",
     )
+    page.allow_only("viewer", options="--secret secretsmanager:hsm/app")
     answers = "--host app1=app1.internal --password-source app=secretsmanager:hsm/app --test-passwords"
     assert "No differences found" in page.type(f"hsmctl config setup {answers} --emulator").text
     results = page.follow()
@@ -120,7 +125,7 @@ def test_connect_to_an_existing_cluster(lab: Rehearsal) -> None:
 
 
 def test_add_a_client_host(lab: Rehearsal) -> None:
-    page = procedure(lab, "client-hosts", "Add a client host")
+    page = procedure(lab, "client-hosts", "Add a client host", "scaler")
     page.follow(until="client add")
     page.type("hsmctl -c prod net explain --client app2", 1)
     results = page.follow()
@@ -128,7 +133,7 @@ def test_add_a_client_host(lab: Rehearsal) -> None:
 
 
 def test_the_password_of_an_application_is_rotated_while_it_can_always_sign(lab: Rehearsal) -> None:
-    page = procedure(lab, "users", "Manage an application's password")
+    page = procedure(lab, "users", "Manage an application's password", "provisioner")
     results = page.follow(until="user create billing2")
     assert "secret:hsm/billing2" in output(results, "iam policy")
     assert "coverage full" in output(results, "user create")
@@ -156,7 +161,7 @@ def test_the_password_of_an_application_is_rotated_while_it_can_always_sign(lab:
 def test_a_missing_key(lab: Rehearsal) -> None:
     with application(lab, f"app:{password('hsm/app')}") as orders:
         assert orders.succeeds("key generate-symmetric aes --label orders-kek --key-length-bytes 32")
-    page = procedure(lab, "sync", "If a key is missing")
+    page = procedure(lab, "sync", "If a key is missing", "scaler")
     page.type("hsmctl -c prod sync check")  # a key that no check has seen counts as being copied
     good, faulty = hsms_by_zone("orders")
     hsmctl(f"lab fault inject key-missing --hsm {faulty} --key orders-kek")
@@ -176,7 +181,7 @@ def test_a_missing_key(lab: Rehearsal) -> None:
 def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     failed, good = hsms_by_zone("orders")
     hsmctl(f"lab fault inject node-down --hsm {failed}")
-    page = procedure(lab, "clusters", "Replace a failed HSM")
+    page = procedure(lab, "clusters", "Replace a failed HSM", "scaler")
     page.replacements[EXAMPLE_HSM] = failed
     results = page.follow()
     assert f"{failed} is unhealthy" in output(results, "# exit 1")
@@ -188,7 +193,7 @@ def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
 
 
 def test_restore_a_backup(lab: Rehearsal) -> None:
-    page = procedure(lab, "recovery", "Restore a backup")
+    page = procedure(lab, "recovery", "Restore a backup", "provisioner")
     page.replacements[EXAMPLE_BACKUP] = re.search(r"backup-\w+", page.run("backup list").text)[0]
     results = page.follow(until="client configure")
     # The keys are orders-kek and billing's pair, of which the context's own user sees the public half.
@@ -211,7 +216,7 @@ def test_unattended_use(lab: Rehearsal) -> None:
 
 
 def test_several_clusters_in_one_context_the_second_with_an_offline_ca(lab: Rehearsal) -> None:
-    page = procedure(lab, "clusters", "Use several clusters in one context")
+    page = procedure(lab, "clusters", "Use several clusters in one context", "provisioner")
     page.replacements["app1,app2"] = "app1"  # app2 has moved to the restored cluster
     page.type("hsmctl -c prod config set cluster.restored.customer_ca customerCA.crt")  # step 1 for that cluster
     results = page.follow(until="prod status")
@@ -228,7 +233,7 @@ def test_several_clusters_in_one_context_the_second_with_an_offline_ca(lab: Rehe
 
 
 def test_retire_a_cluster(lab: Rehearsal) -> None:
-    page = procedure(lab, "clusters", "Retire a cluster")
+    page = procedure(lab, "clusters", "Retire a cluster", "scaler", "backup", "break-glass")
     results = page.follow(until="backup retain")
     assert "app" in output(results, "timeline").split()
     backup = re.search(r"backup id (backup-\w+)", output(results, "cluster scale"))[1]

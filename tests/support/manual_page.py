@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from zipfile import ZipFile
 
+from support.aws.attached_policies import AttachedPolicies
 from support.forked_runs import Ended, Operator, hsmctl, shell
 from support.lab.rehearsal import Rehearsal
 
@@ -60,6 +61,15 @@ class ManualPage:
         """Those that are left."""
         self.replacements = _example_ids(lab)
         """The lab's words by the example's; add the placeholders of a page."""
+        self._policies: AttachedPolicies | None = None
+
+    def allow_only(self, *roles: str, options: str = "-c prod") -> None:
+        """No later request may need more than these policies, which the page names, or the next that it prints."""
+        for role in roles:
+            assert re.search(rf"`{role}`|iam policy {role}", self.text)
+        printed = [self.type(f"hsmctl iam policy {role} {options}") for role in roles]
+        self._policies = AttachedPolicies(self._lab.folder, self._lab.settings["account_id"])
+        self._policies.attach(*map(_printed_policy, printed))
 
     def follow(self, until: str | None = None, skip: Collection[str] = ()) -> dict[str, Ended]:
         """Do the steps before the first one that has the text `until`, or all; returns the commands' results.
@@ -117,9 +127,18 @@ class ManualPage:
         if "--profile" in words and words[:2] != ["config", "init"] and not config.exists():
             config = config.with_name("only-emulator.toml")
             config.write_text(_ONLY_EMULATOR)
-        return hsmctl(
-            shlex.join(words), (code,), operator=self._operator, prepare=lambda: _as_reader(config), seconds=_SECONDS
-        )
+
+        def prepare() -> None:
+            _as_reader(config)
+            if self._policies:
+                self._policies.enforce()
+
+        ended = hsmctl(shlex.join(words), (code,), operator=self._operator, prepare=prepare, seconds=_SECONDS)
+        if self._policies:
+            assert not self._policies.denied, line
+            if "iam policy" in line:
+                self._policies.attach(_printed_policy(ended))
+        return ended
 
     def _run(self, step: Step, code: int | None = None) -> Ended:
         self.steps.remove(step)
@@ -154,6 +173,11 @@ def prepare_reader(lab: Rehearsal) -> None:
     with ZipFile(lab.folder / "liquidsecurity2_ar_v1.zip", "w") as archive:
         archive.write(aws_root, "a-root-that-signed-other-hardware.crt")
         archive.write(manufacturer_root, manufacturer_root.name)
+
+
+def _printed_policy(ended: Ended) -> str:
+    """The JSON, without the warnings that a terminal shows around it."""
+    return ended.out[ended.out.index("{") : ended.out.rindex("}") + 1]
 
 
 def _steps(page: str) -> Iterator[Step]:

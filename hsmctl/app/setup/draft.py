@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from hsmctl.app.setup.dialog import Answers, Dialog, Question
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import section_if_needed
+from hsmctl.aws.secrets import PasswordDenial, reading_policy_hint
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, Flags
@@ -34,6 +35,8 @@ class Conversation:
     omissions: list[Omission] = field(default_factory=list)
     has_failed: bool = False
     """Whether an answer has failed and nobody could give another."""
+    denied_places: set[str] = field(default_factory=set)
+    """The passwords that IAM has refused so far, so that the last advice covers them all."""
 
     def ask(self, question: Question) -> str:
         """The answer; empty if it is skipped."""
@@ -58,7 +61,11 @@ class Conversation:
 
     def fail(self, error: HsmctlError) -> None:
         """Show why an answer did not work."""
-        self.dialog.tell(Mark.BAD, str(error), error.hint)
+        fix = error.hint
+        if isinstance(error, PasswordDenial):
+            self.denied_places.add(error.place)
+            fix = reading_policy_hint(sorted(self.denied_places))
+        self.dialog.tell(Mark.BAD, str(error), fix)
         self.has_failed = self.has_failed or not self.dialog.can_ask
 
     def omit(self, says: str, fix: str = "") -> None:

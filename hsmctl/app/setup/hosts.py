@@ -211,9 +211,7 @@ class HostSetup:
         return [host for host in admitted if host.source and host.source not in sources and host.name not in names]
 
     def _record(self, hosts: Sequence[_Candidate], clusters: Sequence[Cluster]) -> None:
-        """Save hosts without a login. Every cluster gets its own list first, so that no other one inherits them."""
-        if clusters:
-            self._assign([], self._connection.account.clusters())
+        """Save hosts without a login; one whose name is taken by now is named after its instance."""
         sources = {entry.name: entry.source for entry in self._draft.context.clients if entry.source}
         new_sources = {}
         for host in hosts:

@@ -24,7 +24,7 @@ from hsmctl.aws.iam_policy import (
 from hsmctl.aws.partition import partition_of
 from hsmctl.base.alarm import stopped_after
 from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.secret import aws_source
+from hsmctl.base.secret import Source, aws_source
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.clusters import PLACEHOLDER
 from hsmctl.base.state_url import state_url
@@ -81,12 +81,19 @@ class Policy:
     "--state-key", cls=Rare, metavar="ARN", default="*", help="Limit the policy to this KMS key of the shared state."
 )
 @click.option(
+    "--secret",
+    "secrets",
+    metavar="WHERE",
+    multiple=True,
+    help="Also allow reading the password in secretsmanager:NAME or ssm:NAME; can be repeated.",
+)
+@click.option(
     "--sink",
     "sinks",
     cls=Rare,
     metavar="WHERE",
     multiple=True,
-    help="Allow secretsmanager:NAME or ssm:NAME besides the passwords that the context names; can be repeated.",
+    help="Also allow reading and saving a password in secretsmanager:NAME or ssm:NAME; can be repeated.",
 )
 @click.option("--cloudwatch", is_flag=True, help="Also allow publishing metrics to the CloudWatch namespace hsmctl.")
 def show_policy(
@@ -100,6 +107,7 @@ def show_policy(
     partition: str,
     state: str | None,
     state_key: str,
+    secrets: tuple[str, ...],
     sinks: tuple[str, ...],
     *,
     cloudwatch: bool,
@@ -117,14 +125,12 @@ def show_policy(
         raise UsageError("--cloudwatch", "the network policy allows no check", "use the viewer policy")
     if role is PolicyRole.NETWORK:  # its account has none of the context's passwords or state
         return session.show_local(POLICY, Policy(role=policy_name, statements=policy(PolicyRole.NETWORK, scope)))
-    patterns = [sink.replace(PLACEHOLDER, "*") for sink in sinks]
-    sink_sources = [source for source in map(aws_source, patterns) if source]
-    if len(sink_sources) < len(sinks):
-        raise UsageError("--sink", "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")
+    sink_sources = _aws_sources("--sink", sinks)
+    readable = _aws_sources("--secret", secrets)
     unsure_users = users_of_unknown_role(role, session.stored.context)
     hsm_roles = _hsm_roles(session) if unsure_users else {}
     crypto_users = {user for user in unsure_users if hsm_roles.get(user) == {Role.CRYPTO_USER}}
-    for_passwords = password_statements(role, scope, session.stored.context, sink_sources, crypto_users)
+    for_passwords = password_statements(role, scope, session.stored.context, sink_sources, crypto_users, readable)
     other_accounts = session.stored.context.accounts
     role_arns = [entry.role_arn(partition, other) for other, entry in other_accounts.items() if entry.role]
     statements = (*policy(role, scope), *for_passwords, *account_statements(role, role_arns))
@@ -146,6 +152,14 @@ def show_policy(
 
 
 noun = Noun("iam", "Print IAM policies.", show_policy)
+
+
+def _aws_sources(option: str, places: tuple[str, ...]) -> list[Source]:
+    """The secrets and parameters that an option names, for every cluster."""
+    sources = [source for place in places if (source := aws_source(place.replace(PLACEHOLDER, "*")))]
+    if len(sources) < len(places):
+        raise UsageError(option, "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")
+    return sources
 
 
 def _hsm_roles(session: Session) -> Mapping[str, set[str]]:
