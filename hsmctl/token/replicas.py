@@ -9,7 +9,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.command import SAME_CLUSTER, Command, joined
+from hsmctl.base.command import Command, joined
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clients import client_hint, has_client_host
@@ -118,11 +118,7 @@ def entry_replica(entry: TokenEntry) -> Replica:
 def missing_setting(context: Context, user: str = "") -> MissingSetting | None:
     """What the settings of a cluster lack for a token without an entry; `user` replaces their crypto user."""
     if not has_client_host(context):
-        why = (
-            "AWS only counts them ("
-            + Command("sync check", cluster=SAME_CLUSTER)
-            + "), and the context has no client host to log in to"
-        )
+        why = "AWS only counts them, for a sync check, and the context has no client host to log in to"
         return MissingSetting(why, client_hint(context, "host"))
     if not (user or context.user):
         return MissingSetting("keys need a login, and the context has no crypto user", ADD_CRYPTO_USER)
