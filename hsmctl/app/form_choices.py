@@ -9,7 +9,7 @@ from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, first
 from hsmctl.aws.cluster import Cluster
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec
-from hsmctl.token.rules.key_purpose import purposes_of
+from hsmctl.token.rules.key_purpose import USE_WORDS, purposes_of
 from hsmctl.token.rules.replica import Replica
 
 _NAMES: Mapping[str, Mapping[str, tuple[str, str]]] = {
@@ -52,7 +52,7 @@ def choice_words(field: Field, value: str) -> tuple[str, str]:
     known = _NAMES.get(field.name, {})
     if not value:
         return "Default", field.usual if field.name == "mode" else ""
-    fits = field.name != "purpose" or known.keys() >= set(field.choices)
+    fits = field.name != "purpose" or {*known, *USE_WORDS} >= set(field.choices)
     if fits:
         return known.get(value, (value, ""))
     return (value, "")
@@ -78,6 +78,10 @@ def narrowed(
         fields["kind"] = replace(_only(fields["kind"], kinds), default=kinds[0].value)
         fields["size"] = replace(_only(fields["size"], sorted(sizes)), default=sizes[0], label=label, help="")
         fields["purpose"] = replace(_only(fields["purpose"], purposes), default=purposes[0].value)
+    if "purpose" in fields:
+        offered = [word for word in fields["purpose"].choices if word not in USE_WORDS]
+        typed = [word for word in values.get("purpose", ()) if word in USE_WORDS]
+        fields["purpose"] = replace(fields["purpose"], choices=(*offered, *typed))
     return replace(form, fields=tuple(fields.values()))
 
 

@@ -80,6 +80,8 @@ class Field:
     """Whether it is folded under Advanced."""
     usual: str = ""
     """What applies if it is left empty, in words."""
+    setting: str = ""
+    """A pattern for the setting that the value makes, or makes needless."""
     check: Callable[[str], str] = attribute(default=lambda _: "", compare=False)
     """Returns what is wrong with a value; empty if nothing is."""
 

@@ -104,13 +104,18 @@ def add_client(situation: Situation) -> Layout:
         name = first(values, "host")
         entry = entries.get(name)
         is_new = takes_new_hosts(context) and bool(name) and entry is None
-        host = replace(form["host"], picks=host_picks(context), help=host_help)
+        host = replace(form["host"], setting="clients.*.host", picks=host_picks(context), help=host_help)
         peers = replace(form["peers"], help="Security group or prefix to allow in the cluster's security group.")
         if (entry and not entry.source) or (is_new and not first(values, "source")):
             peers = replace(peers, usual="nothing: the host's instance is not known")
         else:
             peers = replace(peers, usual="the narrowest rule for the host")
-        ca = replace(form["ca"], rare=has_ca, help="Certificate of the CA that signed the cluster's certificate.")
+        ca = replace(
+            form["ca"],
+            setting="*customer_ca",
+            rare=has_ca,
+            help="Certificate of the CA that signed the cluster's certificate.",
+        )
         fields = (
             host,
             *(replace(field, hidden=not is_new) for field in new_host_fields(name)),
@@ -140,10 +145,31 @@ def new_host_fields(name: str) -> tuple[Field, ...]:
     source_help = "Its instance, network interface or address in AWS."
     return (
         Field(name=ADDRESS, label="SSH to", help=address_help, suggested=name, required=True),
-        Field(name="source", label="Instance", help=source_help, usual="i-…, or an address"),
-        Field(name="sudo", label="Use sudo", kind=FieldKind.FLAG, help="Configure the client with sudo -n."),
-        Field(name="cli", label="cloudhsm-cli", help="Its path on the host.", usual="as installed", rare=True),
-        Field(name="config_folder", label="Its configuration", help="A folder on the host.", rare=True),
+        Field(
+            name="source", setting="clients.*.source", label="Instance", help=source_help, usual="i-…, or an address"
+        ),
+        Field(
+            name="sudo",
+            setting="clients.*.sudo",
+            label="Use sudo",
+            kind=FieldKind.FLAG,
+            help="Configure the client with sudo -n.",
+        ),
+        Field(
+            name="cli",
+            setting="clients.*.cli",
+            label="cloudhsm-cli",
+            help="Its path on the host.",
+            usual="as installed",
+            rare=True,
+        ),
+        Field(
+            name="config_folder",
+            setting="clients.*.config_folder",
+            label="Its configuration",
+            help="A folder on the host.",
+            rare=True,
+        ),
     )
 
 

@@ -136,6 +136,7 @@ def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
     """Ask which hosts serve the cluster, and offer to add one: those of the context may all serve other clusters."""
     hosts = Field(
         name=HOSTS,
+        setting="cluster.*.clients",
         label="Client hosts",
         help="They will serve this cluster alone.",
         usual="all that are free",
@@ -152,6 +153,7 @@ def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
         remark = (Mark.BAD, "The context has this host; it is used if it serves no other cluster")
     host = Field(
         name="host",
+        setting="clients.*.host",
         label="New client host",
         help="Needed if every host of the context serves another cluster. It is saved when the plan is applied.",
         usual="none: use a free host of the context",
@@ -188,10 +190,19 @@ def _create(situation: Situation) -> Layout:
             hidden=not is_new,
         )
         roots = [
-            replace(form[root], label=label, hidden=not signs, rare=bool(context.hardware_roots))
+            replace(
+                form[root], setting="hardware_roots", label=label, hidden=not signs, rare=bool(context.hardware_roots)
+            )
             for root, label in (("aws_root", "AWS root"), ("manufacturer_root", "Vendor root"))
         ]
-        sink = replace(form["sink"], label="Save admin password", help=_SINK_HELP, hidden=not activates, rare=True)
+        sink = replace(
+            form["sink"],
+            setting="*passwords.admin",
+            label="Save admin password",
+            help=_SINK_HELP,
+            hidden=not activates,
+            rare=True,
+        )
         if not (own_secrets or "admin" in context.passwords):
             sink = replace(sink, rare=False, required=True, suggested="secretsmanager:hsm/{cluster}/admin")
         backup = replace(form["backup"], label="From backup", rare=True, hidden=existing is not None)
@@ -247,7 +258,9 @@ def _name_field(situation: Situation, values: FieldValues) -> Field:
 
 def _subnets_field(situation: Situation, original: Cluster | None) -> Field:
     """Fold the subnets if they are known; else list those of the region."""
-    field = replace(situation.form["subnets"], label="Subnets", help="One subnet in each AZ, all in one VPC.")
+    field = replace(
+        situation.form["subnets"], setting="subnets", label="Subnets", help="One subnet in each AZ, all in one VPC."
+    )
     if situation.connection.context.subnets:
         return replace(field, rare=True, usual="those of the context")
     if original:
@@ -319,7 +332,12 @@ def _ca_fields(situation: Situation, authorities: Sequence[Pick], values: FieldV
 
 def _own_ca_field(context: Context, values: FieldValues) -> Field:
     """Ask for a file of its own if the cluster gets another CA than the context has."""
-    field = Field(name=CA_FILE, label="Keep its CA in", help="This cluster's customer_ca; the plan writes the file.")
+    field = Field(
+        name=CA_FILE,
+        setting="*customer_ca",
+        label="Keep its CA in",
+        help="This cluster's customer_ca; the plan writes the file.",
+    )
     name = first(values, "name")
     shared = context.customer_ca
     chosen = first(values, "trust_anchor") or first(values, "ca_cert")

@@ -1,4 +1,4 @@
-"""The forms that write a file with the selected key: encrypt, decrypt, export, wrap and issue."""
+"""The forms that write a file with the selected key: encrypt, decrypt, export and issue."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def cipher(situation: Situation) -> Layout:
 
 
 def with_suggested_file(situation: Situation) -> Layout:
-    """Return the generated form of export, wrap or issue, with a name for the file that it writes."""
+    """Return the generated form of export or issue, with a name for the file that it writes."""
     key = chosen_key(situation)
     usual = generated(situation)
     if key is None:
@@ -64,8 +64,6 @@ def with_suggested_file(situation: Situation) -> Layout:
         form = usual(values)
         if form.path[-1] == "issue":
             out = output_file(situation, values, first(values, "csr").removesuffix(".csr"), ".crt")
-        elif form.path[-1] == "wrap":
-            out = output_file(situation, values, file_stem(key), ".wrapped")
         else:
             out = output_file(situation, values, file_stem(key), f".{first(values, 'encoding') or 'pem'}")
         return replace(form, fields=tuple(out if field.name == "out" else field for field in form.fields))

@@ -99,7 +99,7 @@ def import_key(situation: Situation) -> Layout:
             file,
             new_label(form["label"], Path(name).stem, taken, values),
             _kind_field(situation, is_raw=is_raw),
-            replace(form["purpose"], rare=True),
+            replace(narrowed(form, values, situation.cluster, lab=False)["purpose"], rare=True),
             replace(form["extractable"], hidden=contents in ([Content.PUBLIC], [Content.CERTIFICATE])),
             replace(form["encoding"], hidden=bool(contents)),
             replace(form["kid"], hidden=contents is not None and Content.JSON not in contents),

@@ -12,10 +12,13 @@ from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Job, Situation, with_typed_fields
 from hsmctl.screens.forms.key_change import delete_keys, disable_or_enable_keys, rotate_key
 from hsmctl.screens.forms.key_fields import with_short_names
+from hsmctl.screens.forms.key_lint import with_lint_remarks
 from hsmctl.screens.forms.key_output import cipher, with_suggested_file
 from hsmctl.screens.forms.key_use import request_certificate, sign, verify
+from hsmctl.screens.forms.key_wrap import unwrap_key, wrap_key
 from hsmctl.screens.forms.new_key import generate_key, import_key
 from hsmctl.screens.forms.picks import with_picks
+from hsmctl.screens.state.form_wording import with_fields_named
 
 from hsmctl.app.form_fields import Layout
 
@@ -36,8 +39,9 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("key", "rotate"): rotate_key,
     ("key", "selfsign"): request_certificate,
     ("key", "sign"): sign,
+    ("key", "unwrap"): unwrap_key,
     ("key", "verify"): verify,
-    ("key", "wrap"): with_suggested_file,
+    ("key", "wrap"): wrap_key,
     ("sync", "diff"): compare,
     ("user", "create"): create_user,
 }
@@ -50,6 +54,8 @@ def layout_for(situation: Situation, *, at_once: bool = False) -> Layout:
     """
     situation = replace(situation, form=with_picks(situation))
     job = JOBS.get(situation.form.path)
-    if job is None or at_once:
-        return with_short_names(generated(situation), situation)
-    return with_short_names(with_typed_fields(job(situation), situation), situation)
+    layout = generated(situation)
+    if job and not at_once:
+        layout = with_typed_fields(job(situation), situation)
+    layout = with_lint_remarks(with_short_names(layout, situation), situation)
+    return lambda values: with_fields_named(layout(values))

@@ -62,11 +62,12 @@ class CommandMenu:
         self._screen.app.push_screen(HelpWindow(self._screen.opened_by.title, self.offers()))
 
     def open_actions(self) -> None:
-        """Open the menu of everything that can be done here."""
+        """Open the menu of everything that can be done here; what does not fit the selected item comes last."""
         from hsmctl.screens.widgets.actions_window import menu_of
 
         screen = self._screen
-        self.open(f"Actions · {screen.target_name or screen.opened_by.title}", menu_of(self.offers()))
+        offers = sorted(menu_of(self.offers()), key=lambda offer: bool(screen.why_unfit(offer.command)))
+        self.open(f"Actions · {screen.target_name or screen.opened_by.title}", offers)
 
     def open_other_screens(self) -> None:
         """Open the menu of the screens that have no tab."""

@@ -56,6 +56,10 @@ class CommandRunner:
         A form that is `suggested` as a fix is shown, or its plan, even if its arguments are complete.
         """
         screen = self._screen
+        fitting = command if argument else screen.fitting_command(command)
+        if fitting is None:
+            return
+        command = fitting
         if command.name == REFRESH.name and MFA_CODES.ask_again():
             screen.hsmctl_app.look_anew()
         if command.name in (REFRESH.name, CHECK.name):

@@ -256,6 +256,10 @@ class DataScreen(Screen[None]):
     def update_header(self) -> None:
         """Update the header and the key line."""
 
+    def fitting_command(self, command: UiCommand) -> UiCommand | None:
+        """Return the command that does this one's job for the selected item; None after saying why none does."""
+        return command
+
     def why_unfit(self, command: UiCommand) -> str:  # noqa: ARG002 - for the screens that know
         """Return why a command does not fit the selected item; typed with another item, it still runs."""
         return ""

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, ClassVar, cast
 
 from hsmctl.screens.state.background_threads import start, wait_for
-from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.form_wording import error_in_form
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_list import Control, FieldList
@@ -136,7 +136,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             self.set_focus(next(inputs, self._run_button))
         self._draw()
         if self._refused:
-            self._show_message(Mark.BAD, error_text(self._refused))
+            self._show_message(Mark.BAD, error_in_form(self._refused, self._fields.form))
         if self._at_once:
             self.action_send()
 
@@ -174,7 +174,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             self.dismiss(self._pending_answer)
         except HsmctlError as error:
             cast("BaseApp[None]", self.app).key_queue.drop()
-            self._show_message(Mark.BAD, error_text(error))
+            self._show_message(Mark.BAD, error_in_form(error, self._fields.form))
             self._fields.focus_missing()
         finally:
             self._pending_answer = None

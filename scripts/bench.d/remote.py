@@ -4,7 +4,7 @@ The host is a lab's sshd behind a relay that delays data and limits no bandwidth
 hsmctl with its real agent. The lab's cluster shows what the checks before a login to a cluster add. Ratios are medians
 of runs taken in turn.
 
-    scripts/bench remote [OTHER]    with the path of another hsmctl, only `key generate` is measured, against that one
+    scripts/bench remote [OTHER]    with the path of another hsmctl, only compares `key list` and `key generate`
 """
 
 import os
@@ -14,6 +14,7 @@ import statistics
 import subprocess
 import sys
 import timeit
+from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -58,7 +59,9 @@ def main() -> None:
             AWS_ENDPOINT_URL=lab.env["AWS_ENDPOINT_URL"],
         )
         relay = delayed(lab.home / "client" / "ssh_config")
-        measure_generate(relay, [HSMCTL, *others])
+        programs = [HSMCTL, *others]
+        compare(relay, programs, "list", list)
+        compare(relay, programs, "generate", lambda: ["ec", "--label", secrets.token_hex(4), "--for", "sign"])
         if not others:
             measure(relay)
 
@@ -82,25 +85,26 @@ def delayed(ssh_config: Path) -> Relay:
     return relay
 
 
-def measure_generate(relay: Relay, programs: list[str]) -> None:
-    """`key generate` on the cluster. The time that a much longer delay adds gives its round trips in turn."""
+def compare(relay: Relay, programs: list[str], verb: str, arguments: Callable[[], list[str]]) -> None:
+    """A key command on the cluster. The time that a much longer delay adds gives its round trips in turn."""
 
-    def generate(program: str) -> Cost:
-        return run([program, "-c", "prod", "key", "generate", "ec", "--label", secrets.token_hex(4), "--for", "sign"])
+    def costs_by_program(delay: float, rounds: int) -> list[tuple[Cost, ...]]:
+        relay.delay = delay
+        costs = [
+            [run([program, "-c", "prod", "key", verb, *arguments()]) for program in programs] for _ in range(rounds)
+        ]
+        return list(zip(*costs, strict=True))
 
-    rounds = [[generate(program) for program in programs] for _ in range(ROUNDS)]
-    costs = list(zip(*rounds, strict=True))
-    for program, own_costs in zip(programs, costs, strict=True):
-        relay.delay = LONG_DELAY
-        added = min(generate(program).seconds for _ in range(2)) - min(cost.seconds for cost in own_costs)
-        relay.delay = DELAY
-        remark = f"{added / (2 * (LONG_DELAY - DELAY)):.0f} round trips"
-        if program == HSMCTL:
-            show("key generate on the cluster", median(own_costs), remark)
-        else:
-            show(
-                "the same with the other", median(own_costs), f"{remark}; ours takes {ratio(costs[0], own_costs):.2f} x"
-            )
+    far = costs_by_program(LONG_DELAY, 2)
+    near = costs_by_program(DELAY, ROUNDS)
+    trips = []
+    for far_costs, near_costs in zip(far, near, strict=True):
+        added = min(cost.seconds for cost in far_costs) - min(cost.seconds for cost in near_costs)
+        trips.append(added / (2 * (LONG_DELAY - DELAY)))
+    show(f"key {verb} on the cluster", median(near[0]), f"{trips[0]:.1f} round trips")
+    for costs, count in zip(near[1:], trips[1:], strict=True):
+        remark = f"{count:.1f} round trips; ours has {trips[0] - count:+.1f} and takes {ratio(near[0], costs):.2f} x"
+        show("the same with the other", median(costs), remark)
 
 
 def measure(relay: Relay) -> None:

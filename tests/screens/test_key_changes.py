@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from threading import Event
 
 from hsmctl.screens.state.running_change import RunningChange
@@ -78,3 +79,13 @@ def test_a_change_that_failed_says_why_and_how_far_it_got():
     why, progress = (line[-1][0].strip() for line in result_lines(run))
     assert why == "Refused: it is in use"
     assert progress.startswith("Stopped after 1 of 2 steps")
+
+
+async def test_the_export_of_a_secret_key_leads_to_wrap_if_it_is_extractable(tmp_path):
+    world = World([replace(aes("a-leaves"), attributes=frozenset({"extractable"})), aes("b-stays")])
+    async with staged(world.hsmctl(folder=tmp_path), (100, 40)) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("K", "G", "E")
+        await stage.sees("b-stays is not extractable")
+        await stage.pilot.press("g", "E")
+        await stage.sees("key wrap a-leaves")

@@ -9,10 +9,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, pkcs12
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.registry import layout_for
+from hsmctl.screens.state.form_wording import error_in_form
+from hsmctl.screens.state.key_actions import why_unfit_for
 from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyRow
 from hsmctl.screens.widgets.plan_text import check_lines
 from support.token import token_fake
-from support.world import World, three_hsms
+from support.world import World, aes, aws_context, three_hsms
 
 from hsmctl.app import forms
 from hsmctl.app.form_fields import command_line, settled
@@ -21,9 +23,11 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.base.settings.hints import ADD_CLIENT, SET_CUSTOMER_CA, SET_PRICE
 from hsmctl.change.rules.precondition import Precondition
 from hsmctl.token.rules.key import Identity, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup
+from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, USES, attributes_for
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 
@@ -32,13 +36,26 @@ def _in_an_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def _filled_in(verb, key_type="RSA", /, *, public=(), object_class=ObjectClass.PRIVATE, cluster=None, **entered):
-    key = Key(identity=Identity(object_class, b"1", b"web-09"), key_type=key_type)
+def _filled_in(
+    verb,
+    key_type="RSA",
+    /,
+    *,
+    public=(),
+    object_class=ObjectClass.PRIVATE,
+    cluster=None,
+    curve=None,
+    others=(),
+    **entered,
+):
+    key = Key(identity=Identity(object_class, b"1", b"web-09"), key_type=key_type, curve=curve)
     rows = [KeyRow(KeyGroup(key, public), Mark.REPORTED, "", NOT_COMPARED, (), (None,))]
     command = forms.form(["key", verb])
     filled = {name: ("web-09",) for name in ("key", "keys") if command.field(name)}
     connection = World().hsmctl()
-    situation = Situation(form=command, connection=connection, cluster=cluster, filled=filled, selected=rows, rows=rows)
+    situation = Situation(
+        form=command, connection=connection, cluster=cluster, filled=filled, selected=rows, rows=[*rows, *others]
+    )
     given = {**filled, **{name: (text,) for name, text in entered.items()}}
     form = settled(layout_for(situation), given)
     values = {**{field.name: (field.preset,) for field in form.shown}, **given}
@@ -184,3 +201,80 @@ def test_a_cipher_fits_the_key_and_decrypting_spares_the_original(tmp_path):
 
 def test_export_names_the_file_after_the_key_and_the_format():
     assert _filled_in("export", encoding="der")[0]["out"].suggested == "web-09.der"
+
+
+def _secret_row(label, attributes):
+    key = replace(aes(label), attributes=frozenset(attributes.split()))
+    return KeyRow(KeyGroup(key), Mark.REPORTED, "", NOT_COMPARED, (), (None,))
+
+
+def test_sign_suggests_the_hash_of_the_curve():
+    assert "--hash sha512" in _filled_in("sign", "EC", curve="P-521", file="a")[1]
+
+
+def test_wrap_lists_only_keys_that_wrap():
+    form, line = _filled_in("wrap", others=[_secret_row("kek", "wrap"), _secret_row("data", "encrypt")])
+    assert [pick.value for pick in form["by"].picks] == ["kek"]
+    assert line == "web-09 --by kek --out web-09.wrapped"
+
+
+@pytest.mark.parametrize(("way", "label"), [("key", "Wrapping key"), ("partner", "Public key")])
+def test_wrap_requires_one_wrapping_key(way, label):
+    with pytest.raises(UsageError, match=f"{label}: a value is required"):
+        _filled_in("wrap", way=way)
+
+
+@pytest.mark.parametrize(
+    ("verb", "entered", "flagged"),
+    [
+        ("generate", {}, {}),
+        ("generate", {"extractable": "yes"}, {"extractable": "KY-01"}),
+        ("generate", {"kind": "ec", "size": "secp256k1"}, {"size": "KY-05"}),
+        ("generate", {"attribute_settings": "wrap=true"}, {"attribute_settings": "KY-06"}),
+        ("generate", {"kind": "ec", "purpose": "ca"}, {"label": "KY-09"}),
+        ("generate", {"kind": "ec", "purpose": "ca", "use_quorum": "2"}, {}),
+        ("import", {"file": "a.pem", "extractable": "yes"}, {"extractable": "KY-01"}),
+        ("set", {"attributes": "extractable=true"}, {"attributes": "KY-01"}),
+    ],
+)
+def test_a_choice_that_lint_will_flag_says_so(verb, entered, flagged):
+    form, _ = _filled_in(verb, cluster=three_hsms(), **entered)
+    remarks = {field.name: field.remark[1] for field in form.shown if field.remark}
+    assert {name: text.split()[3].rstrip(":") for name, text in remarks.items() if "Lint" in text} == flagged
+
+
+@pytest.mark.parametrize("use", USES)
+def test_every_use_is_a_purpose(use):
+    assert use in _filled_in("generate", purpose=use)[0]["purpose"].choices
+    assert attributes_for(KeyKind.AES, PURPOSE_WORDS[use])["secret"][use]
+
+
+@pytest.mark.parametrize(
+    ("attributes", "fitting"),
+    [("sign", "mac disable"), ("encrypt extractable", "export wrap encrypt disable"), ("", "enable")],
+)
+def test_actions_fit_a_secret_key(attributes, fitting):
+    commands = ("csr", "export_certificate", "mac", "export", "wrap", "encrypt", "disable", "enable")
+    assert [name for name in commands if not why_unfit_for(_secret_row("a", attributes), name)] == fitting.split()
+
+
+@pytest.mark.parametrize(
+    ("command", "hint", "shown"),
+    [
+        ("key sign", "use --hash sha384, and verify", 'set "Hash" to sha384, and verify'),
+        ("key generate", "--label NAME", 'fill in "Label"'),
+        (
+            "key generate",
+            "choose another, or use --allow-duplicate",
+            'choose another, or tick "Allow duplicate" under Advanced',
+        ),
+        ("key generate", "run cloudhsm-cli key list --label a", "run cloudhsm-cli key list --label a"),
+        ("cluster up", ADD_CLIENT, 'add a client host: fill in "New client host"'),
+        ("cluster up", SET_PRICE, SET_PRICE),
+        ("client add", "give --ca FILE, or " + SET_CUSTOMER_CA, 'fill in "CA certificate"'),
+    ],
+)
+def test_a_message_names_the_field_in_the_place_of_an_option_or_a_setting(command, hint, shown):
+    connection = World().hsmctl(replace(aws_context(), subnets=("subnet-1",)))
+    form = settled(layout_for(Situation(form=forms.form(command.split()), connection=connection)), {})
+    assert error_in_form(UsageError("refused", "", hint), form) == f"refused · {shown}"

@@ -62,8 +62,8 @@ SDK_LOG_MESSAGES = (
     KnownMessage(
         "Digest security strength",
         UsageError,
-        "since 5.16, FIPS mode refuses a hash that is weaker than the key, such as SHA-1 with P-256",
-        "use SHA-256 or stronger",
+        "since 5.16, FIPS mode refuses a hash that is weaker than the key, such as SHA-256 with P-384",
+        "use --hash sha256 for P-256, --hash sha384 for P-384, and --hash sha512 for P-521",
         "ki-all",
         MessageSource.LOG,
     ),

@@ -30,7 +30,7 @@ from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.algorithms import HASHES
 from hsmctl.token.rules.key import Key, KeyKind
-from hsmctl.token.rules.key_purpose import Purpose
+from hsmctl.token.rules.key_purpose import PURPOSE_WORDS
 from hsmctl.token.rules.mechanism import Mechanism
 
 _BITS = 256
@@ -105,7 +105,7 @@ class _NewKeyOptions:
     "--for",
     "purpose",
     cls=Rare,
-    type=click.Choice([purpose.value for purpose in Purpose]),
+    type=click.Choice(list(PURPOSE_WORDS)),
     help="Purpose of the new key; it permits nothing else.",
 )
 @break_glass_option

@@ -25,6 +25,7 @@ from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, ObjectClass, check_spec
 from hsmctl.token.rules.key_purpose import (
+    PURPOSE_WORDS,
     Purpose,
     attribute_warnings,
     attributes_for,
@@ -68,7 +69,7 @@ class KeyMade:
 @click.option(
     "--for",
     "purpose",
-    type=click.Choice([purpose.value for purpose in Purpose]),
+    type=click.Choice(list(PURPOSE_WORDS)),
     help="Purpose of the key; it permits nothing else. Default: depends on the type.",
 )
 @click.option(
@@ -181,9 +182,7 @@ def _spec(
 
 def parse_purpose(text: str | None) -> Purpose | None:
     """The value of `--for`; None if it was not given."""
-    if text:
-        return Purpose(text)
-    return None
+    return PURPOSE_WORDS.get(text or "")
 
 
 def parse_id(text: str | None) -> bytes:

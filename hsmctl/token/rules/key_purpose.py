@@ -24,8 +24,18 @@ class Purpose(StrEnum):
     CA = "ca"
     HMAC = "hmac"
     AGREE = "agree"
+    DERIVE = "derive"
 
 
+USE_WORDS: Mapping[str, Purpose] = {
+    **dict.fromkeys(("encrypt", "decrypt"), Purpose.DATA),
+    **dict.fromkeys(("wrap", "unwrap"), Purpose.KEK),
+    "verify": Purpose.SIGN,
+    "derive": Purpose.DERIVE,
+}
+"""The uses that lists show, with the purpose that permits each. They are accepted, and not offered."""
+PURPOSE_WORDS: Mapping[str, Purpose] = {**{purpose.value: purpose for purpose in Purpose}, **USE_WORDS}
+"""All that `--for` takes."""
 _SIGNS: Mapping[str, tuple[str, ...]] = {"secret": ("sign", "verify"), "private": ("sign",), "public": ("verify",)}
 _USES: Mapping[Purpose, Mapping[str, tuple[str, ...]]] = {
     Purpose.SIGN: _SIGNS,
@@ -36,6 +46,7 @@ _USES: Mapping[Purpose, Mapping[str, tuple[str, ...]]] = {
     Purpose.CA: {"private": ("sign",), "public": ("verify",)},
     Purpose.HMAC: {"secret": ("sign", "verify")},
     Purpose.AGREE: {"private": ("derive",), "public": ()},
+    Purpose.DERIVE: {"secret": ("derive",), "private": ("derive",)},
 }
 _KINDS: Mapping[Purpose, frozenset[KeyKind]] = {
     Purpose.SIGN: frozenset(KeyKind) - {KeyKind.X25519},
@@ -46,6 +57,7 @@ _KINDS: Mapping[Purpose, frozenset[KeyKind]] = {
     Purpose.CA: PAIRED - {KeyKind.X25519},
     Purpose.HMAC: frozenset({KeyKind.GENERIC}),
     Purpose.AGREE: frozenset({KeyKind.EC, KeyKind.X25519}),
+    Purpose.DERIVE: frozenset({KeyKind.AES, KeyKind.GENERIC, KeyKind.EC, KeyKind.X25519}),
 }
 _DEFAULTS: Mapping[KeyKind, Purpose] = {
     KeyKind.AES: Purpose.DATA,
@@ -76,7 +88,9 @@ def possible_uses(key_type: str, object_class: ObjectClass) -> tuple[str, ...]:
 def purposes_of(kind: KeyKind) -> tuple[Purpose, ...]:
     """The purposes that fit a key type, the default first."""
     default = _DEFAULTS.get(kind, Purpose.SIGN)
-    return default, *(purpose for purpose in Purpose if kind in _KINDS[purpose] and purpose is not default)
+    return default, *(
+        purpose for purpose in Purpose if kind in _KINDS[purpose] and purpose not in (default, *USE_WORDS)
+    )
 
 
 def attributes_for(

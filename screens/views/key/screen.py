@@ -18,6 +18,7 @@ from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
 from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.key_actions import NEEDED_USES, why_unfit_for
 from hsmctl.screens.state.key_rows import (
     REPORT_SECONDS,
     CliListing,
@@ -76,7 +77,8 @@ DISABLE = _form("disable", "disable the marked keys, or this one", key="D")
 DELETE = _form("delete", "delete the marked keys, or this one", key="ctrl+d")
 MARK = UiCommand(name="mark", help="mark or unmark the selected key, and go to the next", key="space")
 MARK_ALL = UiCommand(name="mark_all", help="mark all keys shown, or unmark them", key="asterisk,m")
-EXPORT = _form("export", "write a public key or a certificate to a file", changes=False, key="E")
+EXPORT = _form("export", "save a public key or certificate, or wrap a secret key", changes=False, key="E")
+WRAP = _form("wrap", "export this key, encrypted (wrapped) with another key")
 SIGN = _form("sign", "sign a file with this key", changes=False)
 VERIFY = _form("verify", "verify a signature with this key", changes=False)
 KEYS = (
@@ -86,7 +88,7 @@ KEYS = (
     USE,
     IMPORT,
     EXPORT,
-    _form("wrap", "export this key, encrypted (wrapped) with another key"),
+    WRAP,
     _form("unwrap", "import a wrapped key"),
     _form("copy", "copy the marked keys, or this one, to another cluster or token")._replace(name="copy_keys"),
     SIGN,
@@ -132,13 +134,6 @@ REPORTS = (
     ),
     MECHANISMS,
 )
-_NEEDS = {
-    **{use: use for use in ("sign", "verify", "encrypt", "decrypt", "derive")},
-    **dict.fromkeys(("mac", "csr", "selfsign", "issue"), "sign"),
-    "data_key": "encrypt",
-    "decrypt_data_key": "decrypt",
-}
-"""The commands that use a key, each with the use that the key must allow."""
 _STORE_CERTIFICATE = ("key", "cert", "import")
 """Its key is picked in the form: the certificate need not be that of the selected key, or of any."""
 _OF_BOTH_HALVES = ("disable", "enable", "delete")
@@ -427,16 +422,19 @@ class KeyScreen(ClusterOrTokenScreen):
         self.update_header()
 
     def why_unfit(self, command: UiCommand) -> str:
-        """Say that the selected key does not allow the use that a command needs."""
-        use = _NEEDS.get(command.name)
-        if use is None or len(self.chosen) != 1:
+        """Say why the selected key cannot do what a command needs."""
+        if len(self.chosen) != 1:
             return ""
-        row = self.chosen[0]
-        if use in row.uses or any(use in half.unknown for half in row.halves):
-            return ""
-        if use == "verify" and row.kind == "private":  # its public values may do
-            return ""
-        return f"{row.key.identity} cannot {use}"
+        return why_unfit_for(self.chosen[0], command.name)
+
+    def fitting_command(self, command: UiCommand) -> UiCommand | None:
+        """Lead from the export of a secret key to Wrap, the only way in which it leaves."""
+        if command.form != EXPORT.form or [row.kind for row in self.chosen] != ["secret"]:
+            return command
+        if why := self.why_unfit(WRAP) or why_refused(WRAP, self):
+            self.warn(f"cannot export it: {why}")
+            return None
+        return WRAP
 
     def action_use(self) -> None:
         """Open the menu of what the selected key can do."""
@@ -444,13 +442,10 @@ class KeyScreen(ClusterOrTokenScreen):
             self.warn(why)
             return
         row = self.chosen[0]
+        names = {WRAP.name, *(name for name, use in NEEDED_USES.items() if use in row.uses)}
         if row.kind == "secret":
-            not_for_its_kind = {"csr", "selfsign", "issue", "sign", "verify"}
-        else:
-            not_for_its_kind = {"mac", "data_key", "decrypt_data_key"}
-        allowed = [name for name, use in _NEEDS.items() if use in row.uses and name not in not_for_its_kind]
-        if "extractable" in row.key.attributes:
-            allowed.append("wrap")
+            names.discard(SIGN.name)  # its signature is a MAC
+        allowed = [name for name in names if not why_unfit_for(row, name)]
         if offers := [offer for offer in self.menu.offers() if offer.command.name in allowed]:
             self.menu.open(f"Use {row.key.identity}", offers)
         elif {"wrap", "unwrap"} & {*row.uses}:

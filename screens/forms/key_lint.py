@@ -1,0 +1,98 @@
+"""Says below a field that `key lint` will flag the key that results from its value. Lint's own rules decide."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.key_fields import chosen_rows
+
+from hsmctl.app.form_fields import FieldValues, Form, Layout, first
+from hsmctl.base.errors import UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL
+from hsmctl.key.rules.attribute_checks import RULE_CHECKS
+from hsmctl.key.rules.lint_rules import Broken
+from hsmctl.key.rules.sharing import FEW, sharing_check
+from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, ObjectClass
+from hsmctl.token.rules.key_purpose import HALVES, PURPOSE_WORDS, attributes_for, parse_attributes
+
+_VERBS = frozenset(("key", verb) for verb in ("generate", "import", "unwrap", "derive", "set", "share"))
+_ATTRIBUTES = ("attribute_settings", "attributes")
+_USERS = ("share_with", "users")
+_CAUSES = {
+    "KY-01": ("extractable", *_ATTRIBUTES),
+    "KY-02": ("extractable", "label"),
+    "KY-05": ("size", "bits"),
+    "KY-06": _ATTRIBUTES,
+    "KY-09": (*_USERS, "label"),
+}
+"""By rule, the fields that can break it. The first that has a value gets the remark."""
+
+
+def with_lint_remarks(layout: Layout, situation: Situation) -> Layout:
+    """Add the remarks to a form that creates, changes or shares a key."""
+    if situation.form.path not in _VERBS:
+        return layout
+
+    def remark(values: FieldValues) -> Form:
+        form = layout(values)
+        given = {field.name: values[field.name] for field in form.shown if first(values, field.name)}
+        fields = {field.name: field for field in form.fields}
+        with suppress(UsageError):  # the command says what is wrong with the values
+            for rule_id, broken in reversed(_broken_rules(situation, given)):
+                if name := next((name for name in _CAUSES[rule_id] if name in given), ""):
+                    says = f"Lint will flag {rule_id}: it {broken.saw}"
+                    fields[name] = replace(fields[name], remark=(Mark.ATTENTION, says))
+        return replace(form, fields=tuple(fields.values()))
+
+    return remark
+
+
+def _broken_rules(situation: Situation, values: FieldValues) -> list[tuple[str, Broken]]:
+    words = (word for name in _ATTRIBUTES for word in values.get(name, ()))
+    attributes = parse_attributes(word for word in words if word)
+    quorum = 2 if {"use_quorum", "manage_quorum"} & values.keys() else 0
+    report = ReportedKey(reference="", use_quorum=quorum)
+    if "label" in values:
+        key = _new_key(values, attributes, is_generated=situation.form.path[-1] == "generate")
+    elif rows := chosen_rows(situation):
+        flags = dict.fromkeys(rows[0].key.attributes, True) | attributes
+        key = replace(rows[0].key, attributes=frozenset(filter(flags.get, flags)))
+        report = rows[0].reports[0] or replace(report, use_quorum=None)
+    else:
+        return []
+    checks = {rule_id: check for rule_id, check in RULE_CHECKS.items() if rule_id in _CAUSES}
+    if situation.cluster:
+        users = {user: FULL for name in _USERS for user in values.get(name, ())}
+        checks["KY-09"] = sharing_check({key.identity: [replace(report, shared={**report.shared, **users})]}, FEW, ())
+    results = (
+        (rule_id, check.result_of(key))
+        for rule_id, check in checks.items()
+        if key.identity.object_class in check.classes
+    )
+    return [(rule_id, result) for rule_id, result in results if isinstance(result, Broken)]
+
+
+def _new_key(values: FieldValues, attributes: dict[str, bool], *, is_generated: bool) -> Key:
+    """Return the secret or private key that these values make, as far as they tell; a file may hold any object."""
+    kind = first(values, "kind")
+    object_class = ObjectClass.PRIVATE if kind in PAIRED else ObjectClass.SECRET
+    label = b""
+    if kind in tuple(KeyKind):
+        halves = attributes_for(KeyKind(kind), PURPOSE_WORDS.get(first(values, "purpose")), attributes)
+        attributes = halves[HALVES[object_class]]
+        label = first(values, "label").encode(errors="surrogateescape")
+    flags = {"extractable": "extractable" in values, **attributes}
+    flags |= dict.fromkeys(("local", "always_sensitive"), is_generated)
+    flags["never_extractable"] = is_generated and not flags["extractable"]
+    size = first(values, "size") or first(values, "bits")
+    return Key(
+        identity=Identity(object_class, b"", label),
+        key_type="MONTGOMERY" if kind == KeyKind.X25519 else kind.upper(),
+        bits=int(size) if size.isdecimal() else None,
+        curve=size,
+        attributes=frozenset(filter(flags.get, flags)),
+    )

@@ -1,0 +1,100 @@
+"""The forms that wrap the selected key and unwrap a file. They list only the keys that can do that."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import replace
+
+from hsmctl.screens.forms.generated import generated
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file, with_the_rest
+from hsmctl.screens.state.key_rows import KeyRow, keys_seen_by
+
+from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
+from hsmctl.base.marks import Mark
+from hsmctl.key.rules.wrap_options import RSA_WRAPS
+from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key_name import label_naming
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES
+from hsmctl.token.rules.pkcs11_uri import exact_uris
+
+_WAYS = (Pick("key", "A key here"), Pick("partner", "A partner's public key"))
+_AES_WRAPS = ("aes-kwp", "aes-kw", "aes-gcm", "aes-pkcs5-pad")
+
+
+def wrap_key(situation: Situation) -> Layout:
+    """Ask for the one wrapping key that is needed, and offer its algorithms."""
+    form = situation.form
+    key = chosen_key(situation)
+    if key is None or situation.typed:
+        return _with_able_keys(situation, "wrap")
+    needs_trusted = "wrap_with_trusted" in key.attributes
+    wrappers = {
+        name: other
+        for name, other in _keys_that(situation, "wrap").items()
+        if other != key and (not needs_trusted or "trusted" in other.attributes | other.unknown)
+    }
+    by = _key_field(form["by"], wrappers, "wrap")
+    way = Field(name="way", label="Wrap with", hidden=needs_trusted).choosing(_WAYS)
+    about = "This key is exported only wrapped: encrypted with another key."
+    if needs_trusted:
+        about = "This key is exported only wrapped with a key that an admin has marked as trusted."
+
+    def layout(values: FieldValues) -> Form:
+        is_for_partner = first(values, "way") == "partner"
+        wrapper = wrappers.get(first(values, "by"))
+        is_rsa = is_for_partner or (wrapper is not None and wrapper.key_type == "RSA")
+        partner_help = "A file with the partner's RSA public key or certificate."
+        fields = with_the_rest(
+            situation,
+            way,
+            replace(by, hidden=is_for_partner),
+            replace(
+                form["partner_file"], label="Public key", help=partner_help, required=True, hidden=not is_for_partner
+            ),
+            output_file(situation, values, file_stem(key), ".wrapped"),
+            replace(form["algorithm"], choices=RSA_WRAPS if is_rsa else _AES_WRAPS, rare=True),
+            *(replace(form[name], hidden=not is_rsa, rare=True) for name in ("digest", "mgf", "oaep_label")),
+            *(replace(form[name], hidden=first(values, "algorithm") != "aes-gcm") for name in ("aad", "tag_bits")),
+        )
+        return replace(form, help=about, fields=fields)
+
+    return layout
+
+
+def unwrap_key(situation: Situation) -> Layout:
+    """Ask for the file, the key that unwraps it, and what the new key is."""
+    return _with_able_keys(situation, "unwrap")
+
+
+def _with_able_keys(situation: Situation, use: str) -> Layout:
+    """Return the generated form, which offers only the listed keys that have this use."""
+    form = situation.form
+    if "partner_file" in situation.typed or not any(isinstance(row, KeyRow) for row in situation.rows):
+        return generated(situation)
+    by = _key_field(form["by"], _keys_that(situation, use), use)
+    fields = tuple(by if field.name == "by" else field for field in form.fields)
+    return generated(replace(situation, form=replace(form, fields=fields)))
+
+
+def _keys_that(situation: Situation, use: str) -> dict[str, Key]:
+    """Return the keys that have this use and that the command's user sees, by a name that means only them."""
+    rows = [row for row in situation.rows if isinstance(row, KeyRow)]
+    keys = keys_seen_by(first({**situation.filled, **situation.typed}, "crypto_user"), rows)
+    able_keys = [key for key in keys if use in key.attributes]
+    namesakes = defaultdict(list)
+    for key in keys:
+        if key.identity.object_class in POSSIBLE_USES and use in POSSIBLE_USES[key.identity.object_class]:
+            namesakes[key.identity.label].append(key)
+    uri = exact_uris(keys)
+    return {label_naming(key, namesakes[key.identity.label]) or uri(key): key for key in able_keys}
+
+
+def _key_field(field: Field, keys: dict[str, Key], use: str) -> Field:
+    picks = tuple(Pick(name, meaning=keys[name].algorithm) for name in sorted(keys))
+    field = replace(field, label=f"{use.capitalize()}ping key", picks=picks, required=True)
+    if not picks:
+        return replace(field, remark=(Mark.ATTENTION, f"No listed key can {use} it"))
+    if len(picks) == 1:
+        return replace(field, suggested=picks[0].value)
+    return field
