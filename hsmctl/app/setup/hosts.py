@@ -346,7 +346,7 @@ class HostSetup:
             says = f"The CA of {title(cluster)} was not saved, which a new client host needs: {error}"
             self._conversation.omit(says, self._set_ca_command(cluster))
         hosts = [name for name, served in self._served.items() if cluster in served]
-        results = self._connection.use(KeyPackages).check(hosts, _PYTHON_SECONDS)
+        results = self._connection.use(KeyPackages).check(hosts, _PYTHON_SECONDS, cluster.cluster_id)
         if possible := [result.host for result in results if result.possible]:
             self._tell(Mark.REPORTED, f"Key operations are possible on {some(possible)}")
             return

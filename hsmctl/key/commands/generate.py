@@ -19,7 +19,7 @@ from hsmctl.key.commands.access_options import check_access, grant_access, shari
 from hsmctl.key.commands.creation_outcome import creates_key
 from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
-from hsmctl.key.commands.token_options import TokenChoice, break_glass_option
+from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, client_option
 from hsmctl.key.keys import CreatedKeys, Keys
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.sync.key_coverage import Coverage
@@ -93,6 +93,7 @@ class KeyMade:
     help="Cluster, HSM or token on which to create the key.",
 )
 @timeout_option("30s", "Time limit for the key to appear on every HSM.")
+@client_option
 @crypto_user_option
 @break_glass_option
 @with_access_options
@@ -107,6 +108,7 @@ def generate_key(
     purpose: str | None,
     attribute_settings: tuple[str, ...],
     replica: str | None,
+    only_host: str | None,
     crypto_user: str,
     deadline: float,
     break_glass: str,
@@ -123,7 +125,9 @@ def generate_key(
     session.connection.break_glass = break_glass
     session.connection.check_may_write()
     session.check_account(cluster)
-    choice = TokenChoice(session=session, cluster=cluster, name=replica, user=crypto_user, time_limit=deadline)
+    choice = TokenChoice(
+        session=session, cluster=cluster, name=replica, client=only_host, user=crypto_user, time_limit=deadline
+    )
     with choice.hints_completed(), choice.token_named():
         replicas = choice.whole_cluster()
         session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))

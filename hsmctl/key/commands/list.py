@@ -30,7 +30,7 @@ from hsmctl.key.commands.key_table import (
     key_rows,
     key_table,
 )
-from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.commands.token_options import TokenChoice, client_option, with_token_options
 from hsmctl.key.key_problems import KeyProblems, cluster_of
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.lint_rules import Doubt
@@ -162,12 +162,14 @@ class KeyShown:
     is_flag=True,
     help="Ask cloudhsm-cli for key-references, owners, sharing and quorum values, as -o wide does.",
 )
+@client_option
 @crypto_user_option
 @timeout_option("30s")
 def list_keys(
     session: Session,
     cluster: str | None,
     on: str | None,
+    only_host: str | None,
     crypto_user: str,
     terms: str,
     sort: str,
@@ -182,7 +184,9 @@ def list_keys(
     A filter with owner:USER also searches the keys of all users. Exit code 6 if a login failed.
     For the details of one key use `key show`, for totals by type `key inventory`.
     """
-    choice = TokenChoice(session=session, cluster=cluster, name=on, user=crypto_user, time_limit=deadline)
+    choice = TokenChoice(
+        session=session, cluster=cluster, name=on, client=only_host, user=crypto_user, time_limit=deadline
+    )
     with choice.token_named():
         document, warnings, has_failed = _list(choice, terms, sort, limit, sharing=sharing, all_users=all_users)
     view = LIST

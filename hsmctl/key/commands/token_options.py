@@ -27,6 +27,14 @@ from hsmctl.token.rules.replica import Replica
 
 _CLUSTER_LABEL = b"hsm1"
 """The label that CloudHSM's library gives the token of any cluster."""
+client_option = click.option(
+    "--client",
+    "only_host",
+    cls=Rare,
+    type=Completed("client"),
+    metavar="NAME",
+    help="Client host to use. Default: the first that reaches the cluster.",
+)
 break_glass_option = click.option(
     "--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged)."
 )
@@ -376,14 +384,7 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
     for option in (
         timeout_option("30s"),
         crypto_user_option,
-        click.option(
-            "--client",
-            "only_host",
-            cls=Rare,
-            type=Completed("client"),
-            metavar="NAME",
-            help="Client host to use. Default: the first that reaches the cluster.",
-        ),
+        client_option,
         click.option(
             "--on",
             type=Completed("replica"),
