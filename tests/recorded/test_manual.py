@@ -26,10 +26,10 @@ MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
 TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()}
 TAKES_DOWN = re.compile(r"lab (down|reset)")
-ADD_KEYS = ("README", "lab", "keys", "key-tasks")
-"""These run last, because the others show the number of keys in a new lab."""
+ADD_KEYS = ("lab", "keys", "key-tasks", "README")
+"""These run last, because the others show the number of keys in a new lab. The README replaces the lab."""
 HAS_OWN_CONTEXT = "key-tasks"
-"""The last page makes an ordinary context. Its lab has no keys, so that its many commands take half the time."""
+"""This page makes an ordinary context. Its lab has no keys, so that its many commands take half the time."""
 VARIES = re.compile(
     r"\b(?:cluster|hsm|backup|sg|sgr|eni|subnet|vpc|acl|rtb|i)-(?=[a-z]*\d|[a-z]{11}\b)[a-z0-9]{8,}"  # ids
     r"|\b[0-9a-f]{16,}\b|\b\d+\.\d+\.\d+\.\d+"  # ids of keys, addresses
