@@ -18,7 +18,7 @@ from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.endpoint import Client
 from hsmctl.net.rules.finding import FindingCode, NetFinding, PairResult
 from hsmctl.net.rules.link_history import LinkHistory, link_history
-from hsmctl.net.rules.links import Link, LinkState, peering_links, site_links
+from hsmctl.net.rules.links import Link, peering_links, site_links
 from hsmctl.net.rules.locate import locate_client, locate_hsm
 
 _HISTORY_SECONDS = 15.0
@@ -32,7 +32,7 @@ def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tup
         own_pairs = [pair for pair in pairs if pair.client == client.name]
         links_by_name: dict[str, Link] = {}
         for link in (*peering_links(inquiry.snapshot, own_pairs), *_site_links(inquiry, client)):
-            if link.name not in links_by_name or link.state is LinkState.DOWN:  # down for one HSM is down
+            if link.name not in links_by_name or link.is_unusable:  # one HSM is enough for that
                 links_by_name[link.name] = link
         links_by_client[client.name] = tuple(links_by_name.values())
     return links_by_client

@@ -19,9 +19,11 @@ from hsmctl.base.settings.clusters import differs_by_cluster
 from hsmctl.connection import Connection, Service
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.probe import ProbeMethod, ProbePair, ProbeResult, ProbeTarget
-from hsmctl.net.rules.past_probe import connections_to_store, probes_to_store
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.past_probe import PastProbe, connections_to_store, past_probes, probes_to_store
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import RECENT
 
 if TYPE_CHECKING:
     from hsmctl.net.io.probe import TlsProber
@@ -71,6 +73,12 @@ class NetProbes(Service):
         hosts_of_others = {*names} - {*self.connection.host_names(cluster_id, names)}
         own_results = [(pair, outcome) for pair, outcome in results if pair.client not in hosts_of_others]
         remember(history, cluster_id, memory, list(probes_to_store(own_results, memory.observations, now)))
+
+    def recently_blocked(self, cluster_id: str) -> list[PastProbe]:
+        """The paths whose last test, not long ago, found them blocked."""
+        now = self.clock.now()
+        probes = past_probes(recall_if_readable(self.connection.history, cluster_id, now).observations)
+        return [probe for probe in probes if probe.verdict is NetVerdict.BLOCKED and now - probe.at <= RECENT]
 
     def remember_connection(self, cluster: Cluster, client: str, configured: Collection[str]) -> None:
         """Store as a passed test that a client, configured with these addresses, has connected to every HSM."""

@@ -136,17 +136,13 @@ class Reachability:
     def mark(self, pair: PairResult) -> Mark:
         """Return the symbol of a path: AWS's configuration, or "proved" if a probe confirms it."""
         combined = self.together(pair)
-        if combined is None and (test := self.past_test(pair)):
-            if test.verdict is pair.verdict is NetVerdict.REACHABLE:
+        if combined and combined.agreement is not Agreement.STATIC_DECIDES:  # the probe got as far as the HSM
+            return Mark.PROVED if combined.verdict is NetVerdict.REACHABLE else combined.verdict.mark
+        if test := self.past_test(pair):
+            if combined is None and test.verdict is pair.verdict is NetVerdict.REACHABLE:
                 return Mark.PROVED
             return min(pair.verdict.mark, test.verdict.mark, key=rank)
-        if combined is None:
-            return pair.verdict.mark
-        if combined.agreement is Agreement.STATIC_DECIDES:
-            return pair.verdict.mark  # the probe did not get as far as the HSM
-        if combined.verdict is NetVerdict.REACHABLE:
-            return Mark.PROVED
-        return combined.verdict.mark
+        return pair.verdict.mark
 
     def word(self, pair: PairResult) -> str:
         """Return the result of a path in a word."""

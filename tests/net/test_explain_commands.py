@@ -274,3 +274,17 @@ def test_a_fix_that_several_paths_need_is_printed_once() -> None:
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", snapshot_file("client-without-the-group"), "-o", "wide")
     assert ran.out.count("aws ec2 authorize-security-group-ingress") == 1
     assert ran.out.count("the same fix as above") == 2
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_a_deleted_peering_has_one_cause_and_one_fix(tmp_path: Path, is_listed: bool) -> None:
+    document = scenario("peering-not-accepted")
+    peerings = document["snapshot"]["VpcPeeringConnections"]
+    peerings[0]["Status"]["Code"] = "deleted"
+    if not is_listed:
+        peerings.clear()
+    out = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document)).out
+    assert out.count("next: ") == 1
+    assert "next: aws ec2 create-vpc-peering-connection" in out
+    assert out.count(" request ") == 1
+    assert "RT_BLACKHOLE:" not in out

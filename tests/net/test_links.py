@@ -276,3 +276,11 @@ async def test_the_network_screen_lists_the_links_of_another_account(size, keys)
         await stage.press(*keys)
         await stage.sees_line("× dxvif-1", "down", "10 min", "1 outage")
         await stage.sees_line(f"✓ {TUNNELS[1]}", "up, in use")
+
+
+def test_a_link_that_does_not_allow_a_prefix_is_not_down():
+    organization = alone(scenario("dx-narrow-prefix"))
+    ran = run(organization, "net", "links")
+    assert ran.code == 1
+    assert "up, no route" in ran.out
+    assert "down" not in ran.out

@@ -275,3 +275,18 @@ def test_every_format_has_the_exit_code(form: str, tmp_path: Path) -> None:
     ran = net(world, tmp_path, "probe", "-o", form, clients=(APP1,))
     assert ran.code == ExitCode.NO
     assert "hsm-2" in ran.out
+
+
+@pytest.mark.parametrize("answer", [ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS, ProbeAnswer.FAILED])
+def test_a_path_that_the_configuration_blocks_stays_blocked_after_a_failed_test(tmp_path: Path, answer) -> None:
+    world, hosts = prepared_world("transit-zone")
+    hosts.answers = {"hsm-3": answer}
+    assert rows(world, tmp_path)["data"]["pairs"][2]["verdict"] == "blocked"
+
+
+def test_a_path_that_the_last_test_found_blocked_stays_so_if_the_host_is_down(tmp_path: Path) -> None:
+    world, hosts = prepared_world("transit")
+    hosts.answers = {"hsm-1": ProbeAnswer.TIMED_OUT}
+    rows(world, tmp_path)
+    hosts.errors = {"app1": Unreachable("app1", "timed out")}
+    assert [verdict for _, verdict, _ in verdicts(rows(world, tmp_path))] == ["blocked", "unknown", "unknown"]

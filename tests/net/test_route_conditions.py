@@ -57,7 +57,7 @@ def test_a_blackhole_to_a_deleted_peering_is_not_blamed_on_another_account():
     document["snapshot"]["VpcPeeringConnections"] = []
     for route_table in document["snapshot"]["RouteTables"]:
         route_table["Routes"][-1]["State"] = "blackhole"
-    assert deciding(ask(document)) == {FindingCode.RT_BLACKHOLE}
+    assert deciding(ask(document)) == {FindingCode.PCX_NOT_ACTIVE, FindingCode.RT_BLACKHOLE}
 
 
 def test_a_blackhole_to_a_deleted_gateway_says_that_it_is_not_attached():

@@ -160,7 +160,7 @@ def test_a_route_must_be_active(state: str, code: FindingCode) -> None:
 def test_a_blackhole_route_with_a_deleted_peering_is_explained() -> None:
     document = scenario("peering-not-accepted")
     document["snapshot"]["VpcPeeringConnections"] = []
-    assert deciding(ask(document)) == {FindingCode.RT_BLACKHOLE}
+    assert deciding(ask(document)) == {FindingCode.PCX_NOT_ACTIVE, FindingCode.RT_BLACKHOLE}
 
 
 def test_a_peering_missing_in_the_snapshot_belongs_to_another_account() -> None:

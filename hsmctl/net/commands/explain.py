@@ -141,8 +141,8 @@ def _lines(document: NetExplained, page: Page) -> Iterator[str]:
 
 
 def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
-    """One drawn path for each fix that is needed, then the remarks about all paths."""
-    groups = _group_by_fix(_not_reachable(rows))
+    """One drawn path for each cause, then the remarks about all paths."""
+    groups = _group_by_cause(_not_reachable(rows))
     printed_fixes: set[str] = set()
     for group in groups[:_MAX_DRAWN]:
         yield ""
@@ -157,12 +157,17 @@ def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
         yield from remark_lines
 
 
-def _group_by_fix(rows: Sequence[PairRow]) -> list[list[PairRow]]:
-    """Rows grouped by the fix that they need."""
+def _group_by_cause(rows: Sequence[PairRow]) -> list[list[PairRow]]:
+    """Rows that need the same fix, joined with those of the same clients that need it for another subnet."""
     groups: dict[object, list[PairRow]] = {}
     for row in rows:
         groups.setdefault(needed_fix(row), []).append(row)
-    return list(groups.values())
+    joined_groups: dict[object, list[PairRow]] = {}
+    for group in groups.values():
+        first = group[0]
+        kind = (first.verdict, first.family, tuple(finding.code for finding in first.causes))
+        joined_groups.setdefault((kind, frozenset(row.client for row in group)), []).extend(group)
+    return list(joined_groups.values())
 
 
 def _not_reachable(rows: Sequence[PairRow]) -> list[PairRow]:

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant, some
 from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
@@ -43,8 +45,10 @@ class LinkRow:
     clients: tuple[str, ...]
     state: str
     """up, down or unknown."""
+    lacks_route: bool
+    """Whether it does not carry the prefix of a client or of an HSM."""
     why: str | None
-    """Why it is not up."""
+    """Why it is not up, or which route it lacks."""
     since: datetime | None
     """Null if AWS does not say, and CloudWatch shows no change in the last day."""
     in_use: bool
@@ -126,6 +130,7 @@ def _rows(links_by_client: Mapping[str, Sequence[Link]], histories: Histories, a
             region=link.region or None,
             clients=tuple(clients),
             state=link.state.value,
+            lacks_route=link.lacks_route,
             why=link.why or None,
             since=histories.since(link),
             in_use=link.in_use,
@@ -147,6 +152,8 @@ def _document(
     clauses = [
         f"{counts[state]} of {all_links} {state}" for state in (LinkState.DOWN, LinkState.UNKNOWN) if counts[state]
     ]
+    if unrouted := {row.name for row in rows if row.lacks_route}:
+        clauses.append(f"a route is missing on {len(unrouted)} of {all_links}")
     if cut_off := [client for client in verdicts if verdicts[client] is NetVerdict.BLOCKED]:
         clauses.append(f"no working link for {some(cut_off)}")
     if unknown:
@@ -171,7 +178,9 @@ def _lines(document: NetLinks, page: Page) -> Iterator[str]:
         yield ""
     for reason in reasons:
         yield from wrapped("", reason.split(" "), page.width, indent=2)
-    if document.verdict in (NetVerdict.BLOCKED, NetVerdict.DEGRADED):
+    if any(row.lacks_route for row in document.links):
+        yield "  next: " + Command("net explain", cluster=SAME_CLUSTER)
+    if any(row.state == LinkState.DOWN for row in document.links):
         yield "  next: ask the network's owner to repair the links that are down"
     for entry in document.unknown:
         yield from wrapped("", f"{entry.client}: {entry.why.sentence}".split(" "), page.width, indent=2)
@@ -185,11 +194,11 @@ def _hours(row: LinkRow) -> str:
 
 
 _COLUMNS: tuple[Column[LinkRow], ...] = (
-    Column(title="", cell=lambda row: LinkState(row.state).mark.glyph),
+    Column(title="", cell=lambda row: (Mark.ATTENTION if row.lacks_route else LinkState(row.state).mark).glyph),
     Column(title="LINK", cell=lambda row: row.name),
     Column(title="TYPE", cell=lambda row: row.kind, wide=True),
     Column(title="ACCOUNT", cell=lambda row: row.account or "", wide=True),
-    Column(title="STATE", cell=lambda row: usage(LinkState(row.state), in_use=row.in_use)),
+    Column(title="STATE", cell=lambda row: usage(LinkState(row.state), in_use=row.in_use, lacks_route=row.lacks_route)),
     Column(title="SINCE", cell=lambda row: instant(row.since)),
     Column(title="LAST DAY", cell=lambda row: day_summary(row.last_day)),
     Column(title="BY HOUR", cell=_hours, wide=True),
@@ -202,7 +211,7 @@ def _check(document: NetLinks) -> Check:
     states = [row.state for row in document.links]
     return Check(
         level=NetVerdict(document.verdict).level,
-        says=monitoring_line(document.says, [row.name for row in document.links if row.state != LinkState.UP]),
+        says=monitoring_line(document.says, [row.name for row in document.links if row.why]),
         figures={"links": len(states), **{state.value: states.count(state) for state in LinkState}},
         cases=[*map(_case, document.links), *map(_unknown_case, document.unknown)],
     )
@@ -210,8 +219,8 @@ def _check(document: NetLinks) -> Check:
 
 def _case(row: LinkRow) -> Case:
     level = LinkState(row.state).level
-    if row.state == LinkState.DOWN and not row.takes_over:
-        level = Level.CRITICAL
+    if row.state == LinkState.DOWN or row.lacks_route:
+        level = Level.WARNING if row.takes_over else Level.CRITICAL
     return Case(labels={"link": row.name, "clients": " ".join(row.clients)}, level=level, says=row.why or "")
 
 

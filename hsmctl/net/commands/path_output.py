@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 
-from hsmctl.base.command import AwsCommand
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shortened
 from hsmctl.cli.table import USUAL_WIDTH, display_width, wrapped
@@ -58,6 +57,8 @@ class NetFindingRow:
     """What to know before the fix is run."""
     plan: str | None = None
     """The command of hsmctl that can be run instead of the fix."""
+    is_consequence: bool = False
+    """Whether an earlier finding of the path has the same fix."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,6 +86,11 @@ class PairRow:
         """Findings because of which the verdict is not reachable."""
         return [finding for finding in self.findings if finding.severity in _DECIDING]
 
+    @property
+    def causes(self) -> list[NetFindingRow]:
+        """Those of them that need a fix of their own."""
+        return [finding for finding in self.deciding if not finding.is_consequence]
+
 
 def pair_row(pair: PairResult, name: str | None = None) -> PairRow:
     """Convert the pair for output."""
@@ -95,10 +101,17 @@ def pair_row(pair: PairResult, name: str | None = None) -> PairRow:
         port=pair.port,
         family=pair.family,
         verdict=pair.verdict.value,
-        findings=tuple(map(finding_row, pair.findings)),
+        findings=tuple(_finding_rows(pair)),
         there=tuple(map(_hop_row, pair.forward.hops)),
         back=tuple(map(_hop_row, pair.reply.hops)),
     )
+
+
+def _finding_rows(pair: PairResult) -> Iterator[NetFindingRow]:
+    causes = pair.causes
+    for finding in pair.findings:
+        row = finding_row(finding)
+        yield replace(row, is_consequence=True) if finding.decides and finding not in causes else row
 
 
 @lru_cache(maxsize=4096)
@@ -122,17 +135,15 @@ def finding_row(finding: NetFinding) -> NetFindingRow:
 
 def _hand_over(finding: NetFinding) -> str | None:
     """Who must act if the fix of a known fault only shows its details."""
-    if finding.severity in (NetSeverity.BLOCK, NetSeverity.DEGRADED) and isinstance(finding.fix, AwsCommand):
-        operation = finding.fix.call.split()[1]
-        if operation.startswith(("describe-", "get-", "search-")):
-            return "If no other step repairs this, ask the network's owner. This command only shows the details."
+    if finding.severity in (NetSeverity.BLOCK, NetSeverity.DEGRADED) and finding.only_shows_details:
+        return "If no other step repairs this, ask the network's owner. This command only shows the details."
     return None
 
 
 def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:
-    """Draw the first pair with its path and findings, and list the other pairs.
+    """Draw the first pair with its path, give the causes of all, and list the other pairs.
 
-    Only `wide` shows full ids and the remarks about the path. A fix is printed once and then added to `printed_fixes`,
+    Only `wide` shows full ids, consequences and remarks. A fix is printed once and then added to `printed_fixes`,
     because AWS refuses most commands the second time.
     """
     row = rows[0]
@@ -144,7 +155,11 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
     yield from _path("reply", row, row.back, columns, wide=wide)
     deciding = row.deciding
     others = [finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _REMARKS)]
-    for finding in (*deciding, *others):
+    shown = deciding if wide else row.causes
+    for cause in (cause for other in rows[1:] for cause in other.causes):
+        if all(cause.fix != earlier.fix for earlier in shown):
+            shown.append(cause)
+    for finding in (*shown, *others):
         yield from _finding(finding, columns, printed_fixes)
     if rows[1:]:
         yield from wrapped("   also", _similar_pairs(row, rows[1:]), columns, indent=8)
@@ -152,7 +167,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
 
 def needed_fix(row: PairRow) -> object:
     """Equal for pairs that need the same fix."""
-    return row.verdict, row.family, tuple((finding.code, finding.fix) for finding in row.deciding)
+    return row.verdict, row.family, tuple((finding.code, finding.fix) for finding in row.causes)
 
 
 def remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:

@@ -16,7 +16,7 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.hints import ADD_CLIENT, HOST, set_client
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, instant
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
@@ -40,6 +40,7 @@ from hsmctl.net.explain import explain, load
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.acl import port_text, union
 from hsmctl.net.rules.finding import WORST_FIRST, NetVerdict, PairResult, summary
+from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.net.rules.probe_verdict import Agreement, combine
 
 
@@ -152,7 +153,9 @@ def _sentences(rows: Sequence[ProbeRow]) -> Iterator[str]:
 
 def _needs_sentence(row: ProbeRow) -> bool:
     """Whether the row needs a sentence below the table."""
-    return row.error is None and (row.verdict != NetVerdict.REACHABLE or row.agreement == Agreement.CONTRADICTS)
+    if row.error:
+        return row.verdict == NetVerdict.BLOCKED
+    return row.verdict != NetVerdict.REACHABLE or row.agreement == Agreement.CONTRADICTS
 
 
 def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
@@ -317,6 +320,9 @@ def probe(
         method=ProbeMethod(method),
         seconds=seconds_left,
     )
+    if probed_cluster.cluster_id and any(row.verdict == NetVerdict.UNKNOWN for row in rows):
+        blocked = session.connection.use(NetProbes).recently_blocked(probed_cluster.cluster_id)
+        rows = tuple(_with_last_test(row, blocked) for row in rows)
     document = probe_document(rows)
     return session.show(PROBE, document, region=probed_cluster.region or None, warnings=warnings, code=document.exit)
 
@@ -463,6 +469,19 @@ def _row(pair: ProbePair, outcome: Outcome[ProbeResult], static: PairResult | No
         error = outcome.error
         return replace(unmeasured_row, error=str(error), hint=error.hint or None, denied=isinstance(error, Denied))
     return _with_measurements(unmeasured_row, outcome.value)
+
+
+def _with_last_test(row: ProbeRow, blocked: Sequence[PastProbe]) -> ProbeRow:
+    """A path that could not be tested stays blocked if the last test found it so."""
+    for test in blocked:
+        if row.verdict == NetVerdict.UNKNOWN and (row.client, row.address, row.port) == (
+            test.client,
+            test.address,
+            PORTS[0],
+        ):
+            says = f"{row.says}; the last test, at {instant(test.at)}, failed: {test.why}"
+            return replace(row, verdict=NetVerdict.BLOCKED.value, says=says)
+    return row
 
 
 def _with_measurements(row: ProbeRow, result: ProbeResult) -> ProbeRow:

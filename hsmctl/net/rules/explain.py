@@ -373,6 +373,10 @@ def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
                 consequence_index_of_cause[index] = consequence_index
                 marked[index] = replace(finding, cause_of=consequence.code)
 
+    for index, consequence_index in consequence_index_of_cause.items():
+        if _repairs(marked[index], findings[consequence_index]):
+            marked[consequence_index] = marked[consequence_index].with_fix_of(marked[index])
+
     def position(index: int) -> tuple[int, int, int]:
         if index in consequence_index_of_cause:
             return (consequence_index_of_cause[index], 0, index)  # just before its consequence
@@ -380,6 +384,12 @@ def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
 
     order = sorted(range(len(marked)), key=position)
     return tuple(marked[index] for index in order)
+
+
+def _repairs(cause: NetFinding, consequence: NetFinding) -> bool:
+    """Whether the consequence needs no step of its own for now: it has none, or propagation brings its route."""
+    brings_route = cause.code is FindingCode.VGW_PROPAGATION_OFF and consequence.code is FindingCode.RT_NO_ROUTE
+    return cause.blocks and (consequence.only_shows_details or brings_route)
 
 
 def merge_directions(forward: Sequence[NetFinding], reply: Sequence[NetFinding]) -> tuple[NetFinding, ...]:

@@ -232,6 +232,13 @@ class NetFinding:
         return replace(self, fix=cause.fix, steps=cause.steps, fix_at=cause.fix_at)
 
     @property
+    def only_shows_details(self) -> bool:
+        """Whether its fix is a command that changes nothing."""
+        return isinstance(self.fix, AwsCommand) and self.fix.call.split()[1].startswith(
+            ("describe-", "get-", "search-")
+        )
+
+    @property
     def blocks(self) -> bool:
         """Whether this alone stops the connection."""
         return self.severity is NetSeverity.BLOCK
@@ -319,6 +326,16 @@ class PairResult:
     def _overlaps(self) -> bool:
         """Whether a local route takes packets that are meant for another network with the same addresses."""
         return any(finding.code is FindingCode.RT_LOCAL_CAPTURE for finding in self.findings)
+
+    @property
+    def causes(self) -> list[NetFinding]:
+        """The findings that decide the verdict, without those that the fix of an earlier one also repairs."""
+        causes: list[NetFinding] = []
+        for finding in self.findings:
+            same_fix = (cause for cause in causes if (cause.fix, cause.ranges) == (finding.fix, finding.ranges))
+            if finding.decides and not any(cause.blocks for cause in same_fix):
+                causes.append(finding)
+        return causes
 
     @property
     def primary(self) -> NetFinding | None:

@@ -20,8 +20,18 @@ from hsmctl.net.rules.transit_gateway import PEERINGS
 from hsmctl.net.rules.vpc_path import follow_from_subnet
 from hsmctl.net.rules.vpn import Tunnel
 
-LINK_FAULTS = frozenset(code for code in FindingCode if code.name.startswith(("VPN_", "DX_")))
-"""The codes of the findings about VPN connections and Direct Connect."""
+_ROUTING_FAULTS = frozenset(
+    {
+        FindingCode.DX_ALLOWED_PREFIX_MISMATCH,
+        FindingCode.DX_PREFIX_NOT_RECEIVED,
+        FindingCode.VPN_STATIC_ROUTE_MISSING,
+        FindingCode.VPN_NO_ACCEPTED_ROUTES,
+        FindingCode.VPN_SELECTOR_MISMATCH,
+    }
+)
+"""The codes that say that a link does not carry a prefix; it may be up all the same."""
+LINK_FAULTS = frozenset(code for code in FindingCode if code.name.startswith(("VPN_", "DX_"))) - _ROUTING_FAULTS
+"""The codes of the findings about VPN connections and Direct Connect that are down."""
 
 
 class LinkKind(StrEnum):
@@ -34,7 +44,7 @@ class LinkKind(StrEnum):
 
 
 class LinkState(Scale):
-    """Whether a link can carry the client's packets."""
+    """Whether a link is connected."""
 
     UP = "up", Mark.REPORTED
     UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN
@@ -50,8 +60,10 @@ class Link:
     state: LinkState
     tunnel: str = ""
     """The outside address of a VPN tunnel."""
+    lacks_route: bool = False
+    """Whether it does not carry the prefix of the client or of an HSM."""
     why: str = ""
-    """Why it is not up."""
+    """Why it is not up, or which route it lacks."""
     since: datetime | None = None
     in_use: bool = True
     """Whether AWS routes the client's packets over it; else it is a backup, or down."""
@@ -63,6 +75,16 @@ class Link:
     family: int = 4
 
     @property
+    def is_unusable(self) -> bool:
+        """Whether it is known not to carry the client's packets."""
+        return self.state is LinkState.DOWN or self.lacks_route
+
+    @property
+    def is_working(self) -> bool:
+        """Whether it is known that it can carry them."""
+        return self.state is LinkState.UP and not self.lacks_route
+
+    @property
     def name(self) -> str:
         """Its id, for a tunnel with the outside address."""
         if self.tunnel:
@@ -70,20 +92,22 @@ class Link:
         return self.id
 
 
-def usage(state: LinkState, *, in_use: bool) -> str:
+def usage(state: LinkState, *, in_use: bool, lacks_route: bool) -> str:
     """The state for people; a link that is up is in use or a backup."""
     if state is not LinkState.UP:
         return state.value
+    if lacks_route:
+        return "up, no route"
     return "up, in use" if in_use else "up, backup"
 
 
 def links_verdict(links: Iterable[Link]) -> NetVerdict:
-    """What one client's links mean together: a link that is down blocks only if nothing can take its place."""
+    """What one client's links mean together: an unusable link blocks only if nothing can take its place."""
     verdict = NetVerdict.REACHABLE
     links = tuple(links)
     any_unknown = any(link.state is LinkState.UNKNOWN for link in links)
     for link in links:
-        if link.state is not LinkState.DOWN:
+        if not link.is_unusable:
             continue
         if not link.takes_over and not any_unknown:
             return NetVerdict.BLOCKED
@@ -131,11 +155,11 @@ def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
     links = _links_towards(snapshot, site, hsm)
     routed = [link for site_link in links.serving(links.links) for link in _parts(snapshot, site_link, site)]
     backups = [link for site_link in links.serving(links.backups) for link in _parts(snapshot, site_link, site)]
-    working = [link for link in routed if link.state is LinkState.UP]
+    working = [link for link in routed if link.is_working]
     # Of equal routes AWS prefers Direct Connect (VPN user guide, "Route tables and VPN route priority").
     in_use = [link for link in working if link.kind is LinkKind.DIRECT_CONNECT] or working
     others = [link for link in (*routed, *backups) if link not in in_use]
-    spares = [link for link in others if link.state is LinkState.UP and (links.fails_over or link in routed)]
+    spares = [link for link in others if link.is_working and (links.fails_over or link in routed)]
     return [
         replace(link, in_use=link in in_use, takes_over=_successors(link, in_use, spares))
         for link in (*in_use, *others)
@@ -162,8 +186,10 @@ def _parts(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link
     link = Link(kind=kind, id=site_link.id, state=LinkState.UP, family=site.address.family)
     deciding = [finding for finding in site_link.findings if finding.decides]
     blocking = [finding for finding in deciding if finding.blocks]
-    if blocking:
-        link = replace(link, state=LinkState.DOWN, why=blocking[0].sentence)
+    if outages := [finding for finding in blocking if finding.code not in _ROUTING_FAULTS]:
+        link = replace(link, state=LinkState.DOWN, why=outages[0].sentence)
+    elif blocking:
+        link = replace(link, lacks_route=True, why=blocking[0].sentence)
     elif site_link.verdict is NetVerdict.UNKNOWN:
         link = replace(link, state=LinkState.UNKNOWN, why=add_reason(snapshot.accounts, deciding[0]).sentence)
     vpn = (snapshot.vpns or {}).get(link.id)

@@ -1,7 +1,7 @@
 """Combine the static verdict and the probe into one verdict, and say whether they agree.
 
-If they contradict each other, the sentence says so. A connection that opens although the static analysis says that it
-is blocked is unknown, never reachable.
+If they contradict each other, the sentence says so. A path that the static analysis calls blocked stays so after a test
+that failed; after one that reached an HSM it is unknown, never reachable.
 """
 
 from __future__ import annotations
@@ -175,8 +175,12 @@ _COMBINED: Mapping[tuple[NetVerdict, _Outcome], tuple[NetVerdict, Agreement, str
         None,
     ),
     (NetVerdict.BLOCKED, _Outcome.SERVER): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
-    (NetVerdict.BLOCKED, _Outcome.NOT_AN_HSM): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _INTERCEPTED),
-    (NetVerdict.BLOCKED, _Outcome.STALLED): (NetVerdict.UNKNOWN, Agreement.CONTRADICTS, _ANALYSIS_WRONG),
+    (NetVerdict.BLOCKED, _Outcome.NOT_AN_HSM): (NetVerdict.BLOCKED, Agreement.CONTRADICTS, _INTERCEPTED),
+    (NetVerdict.BLOCKED, _Outcome.STALLED): (
+        NetVerdict.BLOCKED,
+        Agreement.CONTRADICTS,
+        "The configuration predicts a timeout; a proxy or firewall may have accepted the connection",
+    ),
     (NetVerdict.BLOCKED, _Outcome.REFUSED): (
         NetVerdict.BLOCKED,
         Agreement.CONTRADICTS,

@@ -7,6 +7,7 @@ guide, "Route tables and VPN route priority".
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
 from hsmctl.net.rules.cidr import Cidr
@@ -277,6 +278,20 @@ def _why_missing(path: PacketPath, table: RouteTable) -> Iterator[NetFinding]:
         connections_were_read and not snapshot.is_shared(table.vpc_id) and not missing_route_target(path, table.vpc_id)
     ):
         yield no_candidate_path(snapshot, table.vpc_id, path.destination.vpc_id)
+
+
+def vanished_peering(path: PacketPath, vpc_id: str, peering_id: str) -> Iterator[NetFinding]:
+    """The cause of a blackhole route to a peering that AWS no longer lists, as happens soon after its deletion."""
+    if successor := peering_to_destination(path, vpc_id):
+        yield from filter(None, (check_state(successor, path.direction),))
+    elif path.destination.vpc_id and not path.snapshot.is_shared(vpc_id) and not missing_route_target(path, vpc_id):
+        unconnected = no_candidate_path(path.snapshot, vpc_id, path.destination.vpc_id)
+        yield replace(
+            unconnected,
+            code=FindingCode.PCX_NOT_ACTIVE,
+            sentence=f"{peering_id} no longer exists: {unconnected.sentence}",
+            evidence=(peering_id,),
+        )
 
 
 def peering_to_destination(path: PacketPath, vpc_id: str) -> Peering | None:

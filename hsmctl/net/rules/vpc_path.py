@@ -30,6 +30,7 @@ from hsmctl.net.rules.route_findings import (
     shadowed,
     source_dest_check,
     unsuitable_target,
+    vanished_peering,
     vgw_not_a_transit,
     vgw_not_attached,
 )
@@ -220,6 +221,8 @@ def _over_peering(path: PacketPath, subnet: Subnet, route: Route) -> None:
         path.limit_references(references_across(peering))
     elif route.state != "blackhole":
         path.add_findings(of_other_account("peering", route.target, path.direction))
+    else:
+        path.add_findings(*vanished_peering(path, subnet.vpc_id, route.target))
     _arrive(path)
 
 

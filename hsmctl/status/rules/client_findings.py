@@ -67,13 +67,15 @@ def _lost_links(reach: ClientReach, client: str, fix: Fix) -> Iterator[Problem]:
     """Lost redundancy on a path whose verdict has another cause, such as a firewall."""
     links = reach.link_states.get(client, ())
     if links_verdict(links) is NetVerdict.DEGRADED:
-        names = [link.name for link in links if link.state is LinkState.DOWN]
+        down = [link.name for link in links if link.state is LinkState.DOWN]
+        names = down or [link.name for link in links if link.lacks_route]
+        trouble = "down" if down else "without a route"
         yield Problem(
             topic=StatusTopic.REACH,
             severity=StatusSeverity.WARNING,
-            cause=Cause.LINK_DOWN,
-            brief="link down",
-            says=f"{len(names)} of the {len(links)} links of {client} down: {some(names)}",
+            cause=Cause.LINK_DOWN if down else Cause.PATH,
+            brief="link down" if down else "route missing",
+            says=f"{len(names)} of the {len(links)} links of {client} {trouble}: {some(names)}",
             about=f"links {client}",
             client=client,
             fix=fix,

@@ -8,10 +8,11 @@ from datetime import datetime
 from hsmctl.screens.widgets.column import fit_spans, share_room
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 from hsmctl.net.links import Histories
 from hsmctl.net.rules.link_history import day_summary
-from hsmctl.net.rules.links import Link, LinkState, usage
+from hsmctl.net.rules.links import Link, usage
 
 _HEADINGS = ("  Link", "State", "For", "Last day", "Takes over")
 _GAP = "  "
@@ -37,14 +38,14 @@ def link_lines(links: Sequence[Link], histories: Histories, now: datetime, width
 
 
 def _cells(link: Link, histories: Histories, now: datetime) -> Sequence[Spans]:
-    mark = link.state.mark
-    state_role = TextRole.PLAIN if link.state is LinkState.UP else role(mark)
+    mark = Mark.ATTENTION if link.lacks_route else link.state.mark
+    state_role = TextRole.PLAIN if link.is_working else role(mark)
     last_day = day_summary(histories.by_link.get(link.name))
     if histories.failures and link.name not in histories.by_link:
         last_day = "could not be read"
     return (
         (sign(mark), (f" {link.name}", TextRole.PLAIN)),
-        ((usage(link.state, in_use=link.in_use), state_role),),
+        ((usage(link.state, in_use=link.in_use, lacks_route=link.lacks_route), state_role),),
         ((age(now, histories.since(link)), TextRole.MUTED),),
         ((last_day, TextRole.MUTED),),
         ((", ".join(link.takes_over) or "nothing", TextRole.MUTED),),

@@ -207,9 +207,7 @@ def _fault(hop: Hop, pair: PairResult) -> str:
 def cause_lines(reachability: Reachability, paths: ClientPaths, pair: PairResult, room: Size) -> list[Spans]:
     """Show what decides the path with its fix, the connection test, and the remarks."""
     blocks: list[Sequence[Spans]] = []
-    deciding = sorted(
-        (finding for finding in pair.findings if finding.decides), key=lambda finding: finding is not pair.primary
-    )
+    deciding = sorted(pair.causes, key=lambda finding: finding is not pair.primary)
     for finding in deciding:
         blocks.append(_labelled("Cause", _sentence(finding), TextRole.STRONG, room.width))
         caution, command = reachability.admission(pair) if finding is pair.primary else ("", "")
