@@ -113,12 +113,14 @@ def _recheck(connection: Connection, plan: Plan) -> None:
 
 
 def read_ahead(connection: Connection) -> None:
-    """Start to read who created clusters and who changed them lately, for `with_warnings`."""
+    """Start to read who created and changed clusters, for `with_warnings`, and the clients, for `with_guards`."""
     from hsmctl.app.drift import Drift
+    from hsmctl.net.collect import NetCollector
     from hsmctl.status.timeline import Timelines
 
     connection.use(Timelines).read_ahead()
     connection.use(Drift).read_ahead()
+    connection.use(NetCollector).read_ahead()
 
 
 def with_warnings(connection: Connection, plan: Plan) -> Plan:

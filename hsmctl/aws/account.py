@@ -200,10 +200,14 @@ class Account:
             self._aws.ask_now()
             self._answer(question, read, background=True)
 
+    def has_asked(self, question: Hashable) -> bool:
+        """Whether `once` would give a kept answer, or wait for one that is on its way."""
+        return question in (self._kept or ())
+
     def clusters_ahead(self, ids: Sequence[str] = ()) -> None:
         """Start to read these clusters, or the context's, so that they arrive while the caller is checked."""
         asked = tuple(ids or self._wanted)
-        if ("clusters",) not in (self._kept or ()):
+        if not self.has_asked(("clusters",)):
             self.ahead(("clusters", *asked), lambda: self._aws.plane.clusters(asked))
 
     def _answer(self, question: Hashable, read: Callable[[], T], *, background: bool) -> Future[T]:

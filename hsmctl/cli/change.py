@@ -123,16 +123,14 @@ def run_change(
     """Make a plan, show it, ask for confirmation if it cannot be undone, run it, and show the result.
 
     `finish` runs the operation and shows the result, for a command with an answer of its own. With `reads_ahead`, for
-    plans that are surely about a cluster, what its warnings need is read while the plan is made.
+    plans that are surely about a cluster, what its warnings and guards need is read from the start.
 
     Raises:
         Denied: the context does not allow changes, or the credentials belong to another account.
         Conflict: a precondition of the plan is not met.
         UsageError: it was not confirmed.
     """
-    begin(session, options)
-    if reads_ahead:
-        session.read_ahead(session.connection)
+    begin(session, options, reads_ahead=reads_ahead)
     connection = session.connection
     plan = make()
     if session.hand_over is not None:
@@ -194,12 +192,15 @@ def completed(session: Session, finished: OperationFinished, plan: Plan) -> Comp
     return change_document(finished, plan, session.next_command(session, plan, finished.found))
 
 
-def begin(session: Session, options: ChangeOptions) -> None:
-    """Refuse a change that the context or the account does not allow, before anything is read."""
+def begin(session: Session, options: ChangeOptions, *, reads_ahead: bool = False) -> None:
+    """Refuse a change that the context or the account does not allow, before a plan is made."""
     connection = session.connection
     connection.break_glass = options.break_glass
     if not options.dry_run:
         connection.check_may_write()
+    if reads_ahead:
+        session.account()  # from here on it keeps answers
+        session.read_ahead(connection)
     session.check_account()
 
 

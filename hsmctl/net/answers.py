@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from itertools import groupby
 
 from hsmctl.aws.session import Caller
@@ -74,6 +75,7 @@ class CollectedAnswers:
         """What each account was asked for."""
         self._failures: dict[str, str] = {}
         """Why other accounts could not be read."""
+        self._account = connection.account
         self._clock = connection.clock
         self._reader = connection.use(AwsNetwork)
         self._deadline = self._clock.monotonic() + _SHARE_OF_TIME_LIMIT * (connection.time_limit or _DEFAULT_TIME_LIMIT)
@@ -105,7 +107,7 @@ class CollectedAnswers:
             if query in self._shared_answers:
                 self._answers[query] = self._shared_answers[query]
         open_queries = [query for query in queries if query not in self._answers]
-        for query, outcome in each(open_queries, self._reader.read, clock=self._clock, deadline=self._deadline):
+        for query, outcome in each(open_queries, self._read, clock=self._clock, deadline=self._deadline):
             if isinstance(outcome, Failed):
                 action = ACTIONS.get(query.kind, query.kind)
                 self._answers[query] = NetworkFailure(action=action, why=str(outcome.error), denied=False)
@@ -113,6 +115,16 @@ class CollectedAnswers:
                 self._answers[query] = outcome.value
         self._drop_failed_accounts()
         self._shared_answers.update(self._answered())
+
+    def take_early_answers(self, objects: set[NeededObject]) -> None:
+        """Begin with these objects if `ask_ahead` has requested them, which costs no round."""
+        if all(map(self._account.has_asked, _queries(objects, objects, ""))):
+            self.ask(objects)
+
+    def _read(self, query: NetworkQuery) -> NetworkAnswer | NetworkFailure:
+        if self._account.has_asked(query):
+            return self._account.once(query, partial(self._reader.read, query))
+        return self._reader.read(query)
 
     def _drop_failed_accounts(self) -> None:
         for query, answer in self._answers.items():
@@ -183,6 +195,12 @@ class CollectedAnswers:
 
     def _answered(self) -> Iterator[tuple[NetworkQuery, NetworkAnswer]]:
         return ((query, answer) for query, answer in self._answers.items() if isinstance(answer, NetworkAnswer))
+
+
+def ask_ahead(connection: Connection, objects: set[NeededObject]) -> None:
+    """Start to read objects of the context's account, for a command that reads once and collects a network later."""
+    for query in _queries(objects, objects, ""):
+        connection.account.ahead(query, partial(connection.use(AwsNetwork).read, query))
 
 
 def _queries(new_objects: set[NeededObject], needed: set[NeededObject], account: str) -> Iterator[NetworkQuery]:

@@ -8,6 +8,7 @@ read, or was not requested, is null in the snapshot; no rule treats that as empt
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import datetime, timedelta
 
@@ -16,16 +17,17 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clients import client_hint
+from hsmctl.base.settings.clusters import every_variant
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
-from hsmctl.net.answers import CollectedAnswers, MissingData, SharedAnswers
+from hsmctl.net.answers import CollectedAnswers, MissingData, SharedAnswers, ask_ahead
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.io.aws_network import AwsNetwork
-from hsmctl.net.needed_objects import AnswersSoFar, listed_in_full
+from hsmctl.net.needed_objects import AnswersSoFar, client_objects, listed_in_full
 from hsmctl.net.next_queries import needed_objects
 from hsmctl.net.other_accounts import without_incomplete
 from hsmctl.net.query_accounts import QueryAccounts
-from hsmctl.net.rules.endpoint import Client
+from hsmctl.net.rules.endpoint import Client, named_client
 from hsmctl.net.rules.exposure import Registered, allowed_clients
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 
@@ -103,6 +105,13 @@ class Collection:
 class NetCollector(Service):
     """Collects snapshots in the context's account, and in the others that a path leads to and it gives access to."""
 
+    def read_ahead(self) -> None:
+        """Start to read where the clients of each cluster are; unlike the rest, that does not wait for the cluster."""
+        for variant in every_variant(self.context):
+            with suppress(UsageError):  # `collect` reports a wrong source
+                if clients := [named_client(entry.source) for entry in variant.clients if entry.source]:
+                    ask_ahead(self.connection, client_objects(clients, self.account.region))
+
     def collect(
         self,
         ends: Endpoints,
@@ -160,6 +169,7 @@ class NetCollector(Service):
 def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> None:
     """Send queries until the answers mention no new object, and no new owner of one."""
     client_ids = {name for client in ends.clients for name in (client.name, client.vpc_id)}
+    answers.take_early_answers(client_objects(ends.clients, ends.region))
     while True:
         snapshot = read_snapshot(answers.sections(), answers.home)
         accounts = QueryAccounts(

@@ -18,6 +18,14 @@ from hsmctl.net.rules.transit_gateway import Attachment
 NeededObject = tuple[NetworkKind, str, SelectBy, str]
 """A kind of object, the region, how it is selected, and by which value."""
 
+_CLIENT_QUERIES = {
+    ClientKind.ENI: [(NetworkKind.INTERFACES, SelectBy.BY_ID)],
+    ClientKind.INSTANCE: [(NetworkKind.INTERFACES, SelectBy.BY_INSTANCE), (NetworkKind.INSTANCES, SelectBy.BY_ID)],
+    ClientKind.IP: [(NetworkKind.INTERFACES, SelectBy.BY_ADDRESS)],
+    ClientKind.GROUP: [(NetworkKind.INTERFACES, SelectBy.BY_GROUP)],
+    ClientKind.SUBNET: [(NetworkKind.SUBNETS, SelectBy.BY_ID), (NetworkKind.INTERFACES, SelectBy.BY_SUBNET)],
+}
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AnswersSoFar:
@@ -41,21 +49,6 @@ class NeededObjects:
         objects = {(kind, region, select_by, value) for value in values}
         self.all |= objects
         return not all(needed_object in self._answers.requested for needed_object in objects)
-
-    def client(self, client: Client, region: str) -> None:
-        """Where a client is: its interfaces or, for an address, the interface that has it."""
-        if client.kind is ClientKind.ENI:
-            self.add(NetworkKind.INTERFACES, region, SelectBy.BY_ID, client.name)
-        elif client.kind is ClientKind.INSTANCE:
-            self.add(NetworkKind.INTERFACES, region, SelectBy.BY_INSTANCE, client.name)
-            self.add(NetworkKind.INSTANCES, region, SelectBy.BY_ID, client.name)
-        elif client.kind is ClientKind.IP:
-            self.add(NetworkKind.INTERFACES, region, SelectBy.BY_ADDRESS, str(client.address))
-        elif client.kind is ClientKind.GROUP:
-            self.add(NetworkKind.INTERFACES, region, SelectBy.BY_GROUP, client.name)
-        elif client.kind is ClientKind.SUBNET:
-            self.add(NetworkKind.SUBNETS, region, SelectBy.BY_ID, client.name)
-            self.add(NetworkKind.INTERFACES, region, SelectBy.BY_SUBNET, client.name)
 
     def vpc(self, vpc_id: str, region: str) -> bool:
         """A VPC with its subnets, route tables and network ACLs."""
@@ -143,6 +136,15 @@ class NeededObjects:
                 if _is_up(row):
                     interface_id = text(row, "virtualInterfaceId")
                     self.add(NetworkKind.VIRTUAL_INTERFACE_ROUTES, interface_region, SelectBy.BY_ID, interface_id)
+
+
+def client_objects(clients: Iterable[Client], region: str) -> set[NeededObject]:
+    """What says where clients are: their interfaces or, for an address, the interface that has it."""
+    objects = set()
+    for client in clients:
+        value = str(client.address) if client.kind is ClientKind.IP else client.name
+        objects |= {(kind, region, select_by, value) for kind, select_by in _CLIENT_QUERIES.get(client.kind, ())}
+    return objects
 
 
 def listed_in_full(requested: Iterable[NeededObject]) -> tuple[str, ...]:

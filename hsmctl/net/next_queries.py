@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.endpoints import Endpoints, is_interface_of, split_client
-from hsmctl.net.needed_objects import AnswersSoFar, NeededObject, NeededObjects, text
+from hsmctl.net.needed_objects import AnswersSoFar, NeededObject, NeededObjects, client_objects, text
 from hsmctl.net.query_accounts import MAX_SEARCHED_ACCOUNTS
 from hsmctl.net.rules.aws_query import NetworkKind, SelectBy
 from hsmctl.net.rules.cidr import Address
@@ -28,11 +28,17 @@ from hsmctl.net.rules.transit_gateway import choose_route as choose_transit_rout
 def needed_objects(ends: Endpoints, answers: AnswersSoFar) -> set[NeededObject]:
     """Everything that is needed; some of it may have been requested already."""
     needed = NeededObjects(answers)
-    needed.add(NetworkKind.INTERFACES, ends.region, SelectBy.BY_ID, *(hsm.eni_id for hsm in ends.hsms if hsm.eni_id))
-    for client in ends.clients:
-        needed.client(client, ends.region)
+    eni_ids = (hsm.eni_id for hsm in ends.hsms if hsm.eni_id)
+    needed.add(NetworkKind.INTERFACES, ends.region, SelectBy.BY_ID, *eni_ids)
+    of_clients = client_objects(ends.clients, ends.region)
+    needed.all |= of_clients
     if needed.all <= set(answers.requested):
         _Round(ends, answers, needed).run()
+    elif of_clients and of_clients == set(answers.requested):
+        # Only the clients were read, ahead of the cluster, which names the HSMs' VPC and security group itself.
+        _Round(ends, answers, needed).run()
+        if ends.cluster.security_group:
+            needed.add(NetworkKind.SECURITY_GROUPS, ends.region, SelectBy.BY_ID, ends.cluster.security_group)
     return needed.all
 
 
@@ -186,7 +192,7 @@ class _Round:
             return
         for route in table.routes:
             for region in self._regions_behind(hsm.vpc_id, route.kind, route.target):
-                self._needed.client(client, region)
+                self._needed.all |= client_objects([client], region)
                 self._needed.vpc(client.vpc_id, region)
 
     def _query_address_subnet(self, client: Client) -> bool:

@@ -13,7 +13,7 @@ import time
 from measuring import HSMCTL, ScratchLab, scratch_lab
 
 DELAY = 2
-GOALS = {"status": 2, "sync check": 2, "net explain": 4, "hsm add --dry-run": 2, "timeline": 2, "posture check": 6}
+GOALS = {"status": 2, "sync check": 2, "net explain": 4, "hsm add --dry-run": 3, "timeline": 2, "posture check": 6}
 
 
 def main() -> None:

@@ -1,11 +1,14 @@
 """`status`, `sync check` and `timeline` wait for two answers of AWS in turn: caller and clusters, then the rest."""
 
+from dataclasses import replace
 from threading import Barrier
+from types import SimpleNamespace
 
 import pytest
 from support.command_run import hsmctl
 from support.status.timeline_world import logged
 from support.world import CLUSTER, HSMS, World
+from support.world_faults import healthy
 
 from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
@@ -61,3 +64,20 @@ class TwoRounds(World):
 def test_all_that_needs_only_the_clusters_is_asked_at_once(command, requests):
     ran = hsmctl(TwoRounds(requests), *command.split())
     assert ran.code == hsmctl(World(), *command.split()).code, ran.err
+
+
+@pytest.mark.parametrize("command", ["status", "hsm add --dry-run"])
+def test_the_client_is_read_beside_the_clusters_and_the_rest_of_its_path_at_once(command):
+    world = healthy()
+    world.plane.region = world.plane.held[CLUSTER].region
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], subnets={"us-east-1a": "sn-h1"})
+    of_client = SimpleNamespace(read=world.network.read)
+    of_path = SimpleNamespace(read=world.network.read)
+    first = Round(2)
+    first.of(world.plane, "clusters")
+    first.of(of_client, "read")
+    Round(6).of(of_path, "read")
+    world.network.read = lambda query: (of_client if world.source in query.values else of_path).read(query)
+    ran = hsmctl(world, *command.split(), context=world.context)
+    assert ran.code == 0, ran.out + ran.err
+    assert world.network.calls == 7

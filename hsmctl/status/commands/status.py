@@ -32,6 +32,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.cluster.rules.takeover import risk_of
 from hsmctl.connection import Connection
+from hsmctl.net.collect import NetCollector
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
@@ -714,6 +715,8 @@ def regions_of(
             finder = regional.use(UnfinishedWorkFinder)
             look: Callable[[], tuple[ClusterStatus, ...]]
             if clusters:
+                if options.reach and not region:  # the clients are in the context's own region
+                    regional.use(NetCollector).read_ahead()
                 look = partial(regional.use(StatusChecks).look, options)
                 unfinished = partial(finder.read, options.seconds)
             else:
