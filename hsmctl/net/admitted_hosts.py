@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.connection import Service
-from hsmctl.host.rules.probe import PORTS
-from hsmctl.net.collect import NetCollector
+from hsmctl.host.rules.probe import LOCAL, PORTS
+from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.io.aws_network import AwsNetwork, InstanceDetails
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery, SelectBy
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Interface
-from hsmctl.net.rules.exposure import AccessSource, AccessSourceKind, Registered, find_exposure
+from hsmctl.net.rules.exposure import AccessSource, AccessSourceKind, Exposure, Registered, find_exposure
 from hsmctl.net.rules.json_row import row_of
+
+_PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
+"""Whoever may tag an instance chooses its name, and the name is given to ssh."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,6 +32,13 @@ class AdmittedHost:
     name: str = ""
     """Its Name tag."""
     login_obstacle: str = ""
+    admitted_as: str = ""
+    """The address range or interface that the HSMs' security group allows."""
+
+    @property
+    def has_plain_name(self) -> bool:
+        """Whether its Name tag can be the name of a client."""
+        return self.name != LOCAL and bool(_PLAIN_NAME.fullmatch(self.name))
 
 
 class AdmittedHosts(Service):
@@ -41,33 +52,42 @@ class AdmittedHosts(Service):
         """
         ends = Endpoints(cluster=without_absent_hsms(cluster), clients=())
         collection = self.use(NetCollector).collect_exposure(ends)
-        snapshot = collection.snapshot
-        exposure = find_exposure(snapshot, Registered(clients=(), hsms=ends.hsms), tuple(PORTS), members_known=True)
+        registered = Registered(clients=(), hsms=ends.hsms)
+        exposure = find_exposure(collection.snapshot, registered, tuple(PORTS), members_known=True)
+        return self.behind(cluster, exposure, collection, registered)
+
+    def behind(
+        self, cluster: Cluster, exposure: Exposure, collection: Collection, registered: Registered
+    ) -> tuple[list[AdmittedHost], list[str]]:
+        """The unregistered instances behind the sources of an exposure, and what could not be read."""
         sources = [access.source for access in exposure.opened]
         unread = [f"{hole.action}: {hole.why}" for hole in collection.holes]
-        known = snapshot.interfaces or {}
-        interfaces = [known[source.name] for source in sources if source.name in known]
+        known = collection.snapshot.interfaces or {}
+        interfaces = [(source, known[source.name]) for source in sources if source.name in known]
         interfaces += self._in_ranges(cluster.region, sources, unread)
-        by_instance: dict[str, Interface] = {}
-        for interface in interfaces:
-            if interface.instance_id and interface.addresses:
-                by_instance.setdefault(interface.instance_id, interface)
+        by_instance: dict[str, tuple[AccessSource, Interface]] = {}
+        for source, interface in interfaces:
+            if interface.instance_id and interface.addresses and not registered.has(interface):
+                by_instance.setdefault(interface.instance_id, (source, interface))
         details_by_id = self._details(cluster.region, tuple(by_instance), unread) if by_instance else {}
         hosts = []
-        for instance_id, interface in by_instance.items():
+        for instance_id, (source, interface) in by_instance.items():
             details = details_by_id.get(instance_id, InstanceDetails())
             host = AdmittedHost(
                 instance_id=instance_id,
                 interface_id=interface.id,
                 address=str(interface.addresses[0]),
                 name=details.name,
+                admitted_as=source.name,
                 login_obstacle=details.login_obstacle,
             )
             hosts.append(host)
         return hosts, list(dict.fromkeys(unread))
 
-    def _in_ranges(self, region: str, sources: Iterable[AccessSource], unread: list[str]) -> Iterator[Interface]:
-        """The interfaces whose addresses are admitted."""
+    def _in_ranges(
+        self, region: str, sources: Iterable[AccessSource], unread: list[str]
+    ) -> Iterator[tuple[AccessSource, Interface]]:
+        """The interfaces whose addresses are admitted, each after its range."""
         ranges = [source for source in sources if source.kind is AccessSourceKind.RANGE and source.place]
         if not ranges:
             return
@@ -79,9 +99,9 @@ class AdmittedHosts(Service):
             return
         for row in answer.rows:
             interface = Interface.read(row_of(row, "NetworkInterfaces"))
-            own_ranges = (Cidr.parse(source.name) for source in ranges if source.place == interface.subnet_id)
-            if any(map(interface.address_in, own_ranges)):
-                yield interface
+            for source in ranges:
+                if source.place == interface.subnet_id and interface.address_in(Cidr.parse(source.name)):
+                    yield source, interface
 
     def _details(self, region: str, instance_ids: Sequence[str], unread: list[str]) -> dict[str, InstanceDetails]:
         answer = self.use(AwsNetwork).instances(region, instance_ids)

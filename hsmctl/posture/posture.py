@@ -5,7 +5,7 @@ It changes nothing and uses no key. A source that fails makes its rules unknown 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
 from typing import Any
@@ -17,7 +17,8 @@ from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings.hints import set_token_cluster
+from hsmctl.base.settings.hints import set_client, set_token_cluster
+from hsmctl.base.text_format import printable
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
@@ -33,6 +34,7 @@ from hsmctl.host.rules.user import HsmUser
 from hsmctl.key.all_keys import AllKeyListings
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.lint import LintOptions, LintResult
+from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.rules.endpoint import named_client
@@ -49,6 +51,7 @@ from hsmctl.posture.rules.facts import (
     BackupSharing,
     ClusterFacts,
     NetworkAccess,
+    UnregisteredHost,
 )
 from hsmctl.posture.rules.judge import (
     PostureResult,
@@ -315,11 +318,27 @@ class PostureChecks(Service):
         clients = tuple(named_client(entry.source, entry.name) for entry in entries if entry.source)
         families = dict.fromkeys(family for client in clients for family in client.families or (4,))
         ends = Endpoints(cluster=without_absent_hsms(cluster), clients=clients, families=tuple(families) or (4,))
-        found = self.use(NetCollector).collect_exposure(ends)
+        collection = self.use(NetCollector).collect_exposure(ends)
+        snapshot = collection.snapshot
         registered = Registered(clients=ends.clients, hsms=ends.hsms)
-        exposure = find_exposure(found.snapshot, registered, tuple(PORTS), members_known=True)
-        addresses = Registered(clients=ends.clients, hsms=()).prefixes(found.snapshot)
-        return NetworkAccess(exposure=exposure, snapshot=found.snapshot, clients=addresses)
+        exposure = find_exposure(snapshot, registered, tuple(PORTS), members_known=True)
+        addresses = Registered(clients=ends.clients, hsms=()).prefixes(snapshot)
+        hosts, _ = self.use(AdmittedHosts).behind(cluster, exposure, collection, registered)
+        return NetworkAccess(
+            exposure=exposure, snapshot=snapshot, clients=addresses, hosts=tuple(self._with_registrations(hosts))
+        )
+
+    def _with_registrations(self, hosts: Sequence[AdmittedHost]) -> Iterator[UnregisteredHost]:
+        """Each host with its command. Among several clusters, `config setup` gives it only to those that admit it."""
+        names = [*(host.name for host in hosts), *(entry.name for entry in self.context.clients if entry.source)]
+        for host in hosts:
+            name = host.name if host.has_plain_name and names.count(host.name) == 1 else host.instance_id
+            command = set_client(name, source=host.instance_id)
+            has_own_lists = any(section.clients is not None for section in self.context.cluster.values())
+            if has_own_lists or len(self.account.clusters()) > 1:
+                command = Command("config setup", cluster=None, options={"--record-host": host.instance_id})
+            title = f"{printable(host.name)} ({host.instance_id})" if host.name else host.instance_id
+            yield UnregisteredHost(title=title, admitted_as=host.admitted_as, registration=command)
 
     def _check_keys(self, cluster: Cluster, until: float) -> LintResult:
         """Check the keys of every crypto user against the rules for keys. A password is never asked for."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,7 @@ from support.net.connectivity import NAMES, Document, row, scenario, snapshot_fi
 from support.net.net_cli import net, world_of, written
 from support.net.network_world import SnapshotNetwork
 from support.schema_check import validate
-from support.world import World
+from support.world import World, aws_context
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings.entries import ClientEntry
@@ -155,3 +156,24 @@ def test_the_table_and_the_monitoring_line_name_the_sources() -> None:
     line = hsmctl(World(), *arguments, "-o", "nagios")
     assert line.code == 2
     assert line.out.startswith("NET CRITICAL - 2 unregistered sources can reach the HSMs: eni-app, 192.168.0.0/16 |")
+
+
+def audit_of_a_range(*clients: ClientEntry) -> str:
+    document = letting_in(scenario("same-vpc"), "10.0.0.0/16")
+    row(document, "NetworkInterfaces", "eni-app")["Attachment"] = {"InstanceId": "i-app", "DeviceIndex": 0}
+    context = replace(aws_context(), clients=clients)
+    return hsmctl(world_of(document), "posture", "check", "--rule", "NW-01", context=context).out
+
+
+def test_the_audit_offers_to_register_an_instance_before_it_offers_to_revoke() -> None:
+    out = audit_of_a_range()
+    assert "app (i-app) is allowed in" in out
+    assert out.index("config set clients.app.source i-app") < out.index("revoke-security-group-ingress")
+
+
+def test_the_audit_does_not_name_a_registered_instance() -> None:
+    assert "i-app" not in audit_of_a_range(ClientEntry(name="app", source="eni-app"))
+
+
+def test_the_audit_does_not_overwrite_a_client_of_the_same_name() -> None:
+    assert "clients.i-app.source i-app" in audit_of_a_range(ClientEntry(name="app", source="192.168.1.1"))

@@ -29,8 +29,6 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import serving
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 
-_PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
-"""Whoever may tag an instance chooses its name, and the name is given to ssh."""
 _DESTINATION = re.compile(r"(?:([^\s-]\S*)@)?([0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*|\w[^\s@:]*)(?::([0-9]+))?")
 """The user, an IPv6 address or a name, and the port."""
 _PYTHON_SECONDS = 30.0
@@ -122,7 +120,7 @@ class HostSetup:
 
     def _candidate(self, host: AdmittedHost, aliases: SshAliases, *, is_unique: bool) -> _Candidate:
         names = [host.address, host.instance_id]
-        if is_unique and host.name != LOCAL and _PLAIN_NAME.fullmatch(host.name):
+        if is_unique and host.has_plain_name:
             names.insert(0, host.name)
         destination = aliases.name_of(names)
         taken = {entry.name for entry in self._draft.context.clients}

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import click
 
+from hsmctl.base.command import commands_in
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Severity
@@ -123,7 +124,8 @@ def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterato
     seen = [each for each in row.observations if each.outcome == row.outcome]
     listed = seen if page.wide else seen[:_NAMED]
     for says in dict.fromkeys(observation.says for observation in listed):
-        yield from wrapped("  –", says.split(), page.width, 4)
+        words = [says] if commands_in(says) else says.split()  # a command is never wrapped
+        yield from wrapped("  –", words, page.width, 4)
     if len(seen) > len(listed):
         yield f"  – and {len(seen) - len(listed)} more (-o wide)"
     for says in dict.fromkeys(each.says for each in row.observations if each.waiver):

@@ -50,6 +50,18 @@ class BackupSharing:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class UnregisteredHost:
+    """An instance that can reach the HSMs and is no client of the context."""
+
+    title: str
+    """Its name and id."""
+    admitted_as: str
+    """The address range or interface that the HSMs' security group allows."""
+    registration: str
+    """The command that makes it a client."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkAccess:
     """Who can reach the HSMs, and the network configuration that says so."""
 
@@ -57,6 +69,7 @@ class NetworkAccess:
     snapshot: Snapshot
     clients: tuple[Cidr, ...] = ()
     """The addresses of the registered clients."""
+    hosts: tuple[UnregisteredHost, ...] = ()
 
 
 KEY_COVERAGE = "key_coverage"

@@ -21,19 +21,23 @@ _AUTHORIZE = "authorize-security-group-ingress"
 _REVOKE = "revoke-security-group-ingress"
 
 
-def exposure(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-01."""
-    for each in found.exposure.opened:
-        says = f"{each.source.name} can reach {', '.join(dict.fromkeys(hsm for hsm, _ in each.reaches))}"
-        if each.sure:
-            yield broken(says, each.source.name, _closing(each, found, facts.cluster.region))
+def exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
+    """NW-01. Instances come first, so that they are registered before their rule is revoked."""
+    open_sources = {access.source.name for access in network.exposure.opened if access.sure}
+    for host in network.hosts:
+        observe = broken if host.admitted_as in open_sources else unknown
+        says = f"{host.title} is allowed in as {host.admitted_as}, and is not a registered client"
+        yield observe(says, host.admitted_as, host.registration + "  # if it is one of your clients")
+    for access in network.exposure.opened:
+        source = access.source.name
+        if access.sure:
+            says = f"{source} can reach {', '.join(dict.fromkeys(hsm for hsm, _ in access.reaches))}"
+            yield broken(says, source, _closing_commands(access, network, facts.cluster.region))
         else:
-            yield unknown(
-                f"{each.source.name} may reach the HSMs; part of its path could not be checked", each.source.name
-            )
-    for gap in found.exposure.gaps:
+            yield unknown(f"{source} may reach the HSMs; part of its path could not be checked", source)
+    for gap in network.exposure.gaps:
         yield unknown(gap.sentence, about=gap.code)
-    if facts.cluster.hsms and not found.exposure.opened and not found.exposure.gaps:
+    if facts.cluster.hsms and not network.exposure.opened and not network.exposure.gaps:
         yield kept("security groups, ACLs and routes let only registered clients through")
 
 
@@ -100,7 +104,7 @@ def _of_group(
         yield unknown(f"the security group {name} could not be read")
 
 
-def _closing(opened: AccessFound, found: NetworkAccess, region: str) -> str:
+def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) -> str:
     """The commands that replace the rules that admit an address range by rules for the registered clients in it.
 
     Empty if such a rule is about other ports too.
@@ -109,7 +113,7 @@ def _closing(opened: AccessFound, found: NetworkAccess, region: str) -> str:
         return ""
     admitted = Cidr.parse(opened.source.name)
     commands = list[str]()
-    for group in filter(None, map(found.snapshot.groups.get, opened.group_ids)):
+    for group in filter(None, map(network.snapshot.groups.get, opened.group_ids)):
         rules = [rule for rule in group.ingress if rule.ports[0] <= _LAST_PORT and rule.ports[1] >= _FIRST_PORT]
         named = {name for rule in rules for name, _ in rule.sources}
         for rule in rules:
@@ -118,11 +122,16 @@ def _closing(opened: AccessFound, found: NetworkAccess, region: str) -> str:
                     continue
                 if rule.ports[0] < _FIRST_PORT or rule.ports[1] > _LAST_PORT:
                     return ""
-                clients = (str(each) for each in found.clients if any(cidr.covers(each) for cidr in cidrs))
-                commands += [_change(_AUTHORIZE, group.id, rule.ports, each) for each in clients if each not in named]
+                clients = (str(client) for client in network.clients if any(cidr.covers(client) for cidr in cidrs))
+                commands += [
+                    _change(_AUTHORIZE, group.id, rule.ports, client) for client in clients if client not in named
+                ]
                 commands.append(_change(_REVOKE, group.id, rule.ports, name))
     fix = aws(region, *dict.fromkeys(commands))
-    return fix and fix + "  # this blocks clients that are not in the context"
+    caution = "  # this blocks clients that are not in the context"
+    if network.hosts:
+        caution += "; if you register one, check again first"
+    return fix and fix + caution
 
 
 def _change(operation: str, group_id: str, ports: tuple[int, int], source: str) -> str:

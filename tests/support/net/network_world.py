@@ -18,7 +18,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import load
-from hsmctl.net.io.aws_network import AwsNetwork
+from hsmctl.net.io.aws_network import AwsNetwork, InstanceDetails
 from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery, SelectBy
 
 REGION = "us-east-1"
@@ -53,6 +53,9 @@ class SnapshotNetwork:
     @property
     def calls(self) -> int:
         return len(self.queries)
+
+    def instances(self, region, instance_ids):
+        return {name: InstanceDetails(name=name.removeprefix("i-")) for name in instance_ids}
 
     def read(self, query: NetworkQuery) -> NetworkAnswer | NetworkFailure:
         with self._lock:
