@@ -177,7 +177,9 @@ def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
     if has_passed:
         yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {coverage.not_checked or ''}".strip()
     yield from problem_lines(_problems(coverage, page))
-    yield from (f"{Mark.ATTENTION.glyph} Skipped a client host: {says}" for says in coverage.skipped_hosts)
+    yield from (
+        f"{Mark.ATTENTION.glyph} Skipped a client host: {says}; used {coverage.host}" for says in coverage.skipped_hosts
+    )
     yield from ("  next: " + step for step in coverage.skipped_host_steps)
     if not has_passed:
         yield ""

@@ -1,0 +1,194 @@
+"""One bad client host stops nothing, stays a problem, and makes hsmctl repeat no login."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.host.memory_clients import MemoryConsoles
+from support.screens.stage import opened
+from support.world import CLUSTER, FakeClock, World, aws_context
+
+from hsmctl.base.errors import Denied, ExitCode, PinRefused, Unreachable
+from hsmctl.base.secret import Secret
+from hsmctl.base.settings.entries import ClientEntry, TokenEntry
+from hsmctl.host.host_choice import HostChoice, HostSearch
+from hsmctl.host.rules.user import Role
+from hsmctl.host.skip_notices import SkipNotices
+from hsmctl.token.login import Login
+from hsmctl.token.rules.library_setup import NotInitialized
+
+HOSTS = ("app1", "app2")
+CONTEXT = replace(aws_context(), clients=tuple(ClientEntry(name=name, exec=("false",)) for name in HOSTS))
+ENTRIES = tuple(TokenEntry(name=f"on-{host}", module="/lib/proxy.so", host=host, cluster=CLUSTER) for host in HOSTS)
+CUT_OFF = "app1 did not connect to the HSMs"
+
+
+class BlockedConsoles(MemoryConsoles):
+    """Hosts that answer; those in `blocked` fail after five seconds to reach an HSM."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world.consoles.cluster, *HOSTS)
+        self._clock = world.clock
+        self.blocked = {"app1"}
+        self.opened: list[str] = []
+
+    @contextmanager
+    def open(self, host, cluster_id, config=""):
+        self.opened.append(host)
+        with super().open(host, cluster_id) as console:
+            if host in self.blocked:
+                console.users = self._fail
+                console.hsms = self._fail
+            yield console
+
+    def _fail(self):
+        self._clock.sleep(5)
+        raise Unreachable("cloudhsm-cli", "HSM is disconnected")
+
+
+@pytest.fixture
+def world():
+    world = World()
+    world.consoles = BlockedConsoles(world)
+    return world
+
+
+def run(world, line, context=CONTEXT):
+    return hsmctl(world, *line.split(), context=context)
+
+
+@pytest.mark.parametrize(
+    "line", ["user list", "user list -o json", "sync check --via host", "user create ann --role crypto-user --dry-run"]
+)
+def test_the_next_host_is_used_and_both_are_named(world, line):
+    ran = run(world, line)
+    assert ran.code == ExitCode.OK, ran.err
+    assert CUT_OFF in ran.out + ran.err
+    assert "app2" in ran.out + ran.err
+
+
+async def test_the_terminal_ui_names_both(world):
+    async with opened(world, CONTEXT) as stage:
+        await stage.enter("user")
+        await stage.sees("crypto_user", f"used app2, because {CUT_OFF}")
+
+
+@pytest.mark.parametrize("look", ["client check app1", "sync check --via host"])
+def test_the_host_stays_a_problem_until_it_connects(world, look):
+    run(world, "user list")
+    run(world, "sync check --via host --client app2")
+    assert CUT_OFF in run(world, "status --no-reach").out
+    world.consoles.blocked.clear()
+    run(world, look)
+    assert CUT_OFF not in run(world, "status --no-reach").out
+
+
+def test_what_client_check_has_found_is_not_stored_twice(world):
+    run(world, "client check app1")
+    run(world, "user list")
+    assert CUT_OFF not in run(world, "status --no-reach -o json").out
+
+
+def test_a_stopped_host_is_named_and_raises_no_alarm(world):
+    world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
+    assert "used app2, because app1" in run(world, "user list").err
+    assert "client app1" not in run(world, "status --no-reach").out
+
+
+def test_if_no_host_connects_all_are_named_and_none_is_blamed(world):
+    world.consoles.blocked.add("app2")
+    assert "app1: HSM is disconnected; app2: HSM is disconnected" in run(world, "user list").err
+    assert CUT_OFF not in run(world, "status --no-reach").out
+
+
+def test_a_restore_test_gets_a_host_although_the_cluster_is_down(world):
+    world.consoles.blocked.add("app2")
+    assert world.hsmctl().console.serving_host(CLUSTER) == "app1"
+
+
+def test_an_untrusted_host_key_ends_the_search(world):
+    world.consoles.cluster.down["app1"] = Denied("app1", "the host key has changed")
+    assert run(world, "user list").code == ExitCode.DENIED
+    assert "app2" not in world.consoles.opened
+
+
+def test_a_refused_password_goes_to_no_other_host(world):
+    world.consoles.blocked.clear()
+    login = Login("crypto_user", Secret("not the password"))
+    with (
+        pytest.raises(PinRefused),
+        world.hsmctl().console.open(CLUSTER) as console,
+        console.login(login, Role.CRYPTO_USER),
+    ):
+        pass
+    assert world.consoles.opened == ["app1"]
+
+
+def test_a_costly_host_is_tried_again_only_after_a_while(world):
+    console = world.hsmctl().console
+    console.speaker(CLUSTER)
+    world.consoles.blocked.clear()
+    assert console.speaker(CLUSTER) == "app2"
+    world.clock.sleep(31)
+    assert console.speaker(CLUSTER) == "app1"
+
+
+def choose(prepare):
+    choice = HostChoice(FakeClock(), SkipNotices(), lambda *_: None, head_start=0.01)
+    search = HostSearch(cluster_id=CLUSTER, hosts=HOSTS, prepare=prepare, none_serves=lambda errors: errors["app2"])
+    return choice.start(search, ExitStack())
+
+
+def test_a_host_that_hangs_is_overtaken_and_closed_later():
+    released = threading.Event()
+    closed = threading.Event()
+
+    def prepare(host, resources):
+        if host == "app1":
+            resources.callback(closed.set)
+            return released.wait
+        return lambda: host
+
+    assert choose(prepare) == "app2"
+    released.set()
+    assert closed.wait(60)
+
+
+def test_a_slow_host_is_used_if_the_next_one_fails():
+    next_was_tried = threading.Event()
+
+    def prepare(host, _):
+        if host == "app2":
+            next_was_tried.set()
+            raise Denied(host, "refused")
+        next_was_tried.wait()
+        return lambda: host
+
+    assert choose(prepare) == "app1"
+
+
+def test_a_key_command_asks_only_the_named_host(world):
+    run(world, "key list --all-users --client app2")
+    assert set(world.consoles.opened) == {"app2"}
+
+
+def test_the_named_host_selects_its_entry(world):
+    assert "through on-app2" in run(world, "key list --client app2", replace(CONTEXT, tokens=ENTRIES)).err
+
+
+@pytest.mark.parametrize(
+    ("words", "why"),
+    [("--client app3", "no client host app3"), ("--client app2 --on on-app1", "on-app1 is not on that host")],
+)
+def test_a_host_that_does_not_fit_is_refused(world, words, why):
+    assert why in run(world, f"key list {words}", replace(CONTEXT, tokens=ENTRIES)).err
+
+
+def test_the_next_entry_is_used_if_a_library_reaches_no_hsm(world):
+    world.tokens.errors["on-app1"] = NotInitialized("on-app1 refused", "CKR_GENERAL_ERROR")
+    connection = world.hsmctl(replace(CONTEXT, tokens=ENTRIES))
+    assert connection.token_opener.change(connection.token_replicas(), 30, lambda token, _: token.name) == "on-app2"
