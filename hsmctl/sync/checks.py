@@ -352,7 +352,7 @@ class SyncChecks(Service):
         deadline: float | None,
     ) -> EvidenceResult:
         context = self.connection.context_of(cluster)
-        required = required_users(context)
+        required = self._required_users(cluster.cluster_id)
         if is_only_counted(context) and not host:
             levels = plain_levels(context)
             requirements = replace(requirements, listed_keys=False)
