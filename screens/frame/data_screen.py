@@ -29,6 +29,7 @@ from textual.geometry import Size
 from textual.screen import Screen
 
 from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.text_format import counted
 
 if TYPE_CHECKING:
     from textual.types import CSSPathType
@@ -297,7 +298,7 @@ class DataScreen(Screen[None]):
         """Return the note below the table."""
         if shown < total:
             return f"{shown:,} of {total:,}"
-        return f"{total:,}"
+        return counted(total, "row")
 
     def filter_rows(self, query: str) -> None:
         """Show only the items that match the query."""

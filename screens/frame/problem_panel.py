@@ -70,7 +70,7 @@ class ProblemPanel(Panel):
         else:
             most_lines = 2
         _, explanation = split_title(problem.summary or problem.says, self.table.filling_width)
-        if problem.details:
+        if problem.details and not (problem.repair and problem.repair.awaits_last_check):
             for remark in (problem.details.effect, problem.details.caution):
                 longer = f"{explanation} {remark}".strip()
                 if not explanation or len(wrap_text(longer, width - 3)) <= most_lines:

@@ -92,10 +92,16 @@ def problem_verdict(problem: Problem) -> Verdict:
 
 
 def worse_verdict(own: tuple[Mark, str, str], problems: Sequence[Problem]) -> Verdict:
-    """Return a screen's verdict on what it has read, or that of the first of its problems if that is worse."""
+    """Return a screen's verdict on what it has read, or that of the first of its problems if that is worse.
+
+    A warning that the screen has seen itself gives way only to a failure, and not to something unknown.
+    """
     verdict = Verdict(*own)
-    if problems and verdict.mark.tone is not Tone.BAD and rank(problems[0].mark) < rank(verdict.mark):
-        return problem_verdict(problems[0])
+    if not problems or verdict.mark.tone is Tone.BAD:
+        return verdict
+    worst = problems[0]
+    if worst.mark is Mark.BAD or (verdict.mark.tone is not Tone.WARN and rank(worst.mark) < rank(verdict.mark)):
+        return problem_verdict(worst)
     return verdict
 
 

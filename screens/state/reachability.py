@@ -159,14 +159,8 @@ class Reachability:
         mark = self.mark(worst)
         clients = {paths.name for paths in client_paths}
         if mark not in _WORDS:
-            if len(clients) == 1:
-                who = client_paths[0].name
-            else:
-                who = f"all {len(clients)} clients"
-            if hsms[1:]:
-                which = f"all {len(hsms)} HSMs"
-            else:
-                which = hsms[0]
+            who = _name_all(list(clients), "clients")
+            which = _name_all(hsms, "HSMs")
             if mark is Mark.PROVED:
                 return mark, "reached", f"The test from {who} reached {which}"
             return mark, "allowed", f"The AWS configuration lets {who} reach {which}"
@@ -214,3 +208,11 @@ class Reachability:
 def lacks_admission(pair: PairResult) -> bool:
     """Return whether it is the cluster's security group that blocks a path."""
     return pair.primary is not None and pair.primary.code == FindingCode.SG_INGRESS_NO_MATCH
+
+
+def _name_all(names: Sequence[str], plural: str) -> str:
+    if len(names) == 1:
+        return names[0]
+    if len(names) == 2:
+        return f"both {plural}"
+    return f"all {len(names)} {plural}"

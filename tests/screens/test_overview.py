@@ -69,14 +69,14 @@ async def test_a_recorded_check_that_passed_is_not_called_not_checked():
 
 async def test_f_on_a_healthy_hsm_opens_the_step_of_the_worst_problem():
     world = healthy()
-    FAULTS["hsm-degraded"](world)
+    FAULTS["key-missing"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
-        await stage.sees("Step 1 of 3")
+        await stage.press("c")
+        await stage.sees("Step 1 of 8")
         await stage.press("left", "left")
         assert stage.app.screen.hsm_id == HSMS[0]
-        stage.app.session.arming.arm()
         await stage.pilot.press("f")
-        await stage.sees("What happens", world.plane.held[CLUSTER].hsms[1].zone)
+        await stage.sees("Put lab on hold")
 
 
 async def test_when_aws_stops_answering_the_verdict_is_unknown():

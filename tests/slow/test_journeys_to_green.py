@@ -34,6 +34,8 @@ def test_the_demo_goes_from_red_to_green():
 
         screens = _follow(terminal, until="✓ no problems")
 
+        terminal.sees("Repaired db-kek-000 in ")
+        assert [sign for sign, _, _ in _ROW.findall(terminal.text)] == ["✓"] * 8
         _assert_one_calm_list(screens)
         _, after = _lab(terminal)
         assert not any(node["faults"] for node in after["nodes"])
@@ -74,6 +76,7 @@ def _assert_one_calm_list(screens):
         header, _, _, _, verdict, *_ = lines = screen.splitlines()
         assert not re.search(r"\d\d? problems|\? 1 problem", header), screen
         assert "UNKNOWN" not in verdict, screen
+        assert "Key matrix" not in screen, screen
         rows = [(place, *row.groups()) for place, line in enumerate(lines) if (row := _ROW.search(line))]
         if "Repair of db-kek-000" in screen and not _WINDOW.search(screen):
             lists.append(rows)

@@ -217,9 +217,11 @@ class ClusterScreen(ClusterBaseScreen):
             return figures.keys
 
         def why(hsm: Hsm) -> str:
+            figures = self._figures[hsm.hsm_id]
+            if figures.behind:  # the sentence about its key fits only into the details
+                return figures.state
             if own_problem := hsm_problem(self.cluster, hsm.hsm_id, self.fleet):
                 return own_problem
-            figures = self._figures[hsm.hsm_id]
             return figures.state if figures.is_troubled else ""
 
         def drawn_why(hsm: Hsm) -> Spans:

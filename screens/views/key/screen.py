@@ -650,7 +650,8 @@ class KeyScreen(ClusterOrTokenScreen):
         is_asking = any(worker.group == "reports" and not worker.is_finished for worker in self.workers)
         holders = "HSMs" if self.cluster else "tokens"
         if rows.differing:
-            verdict = Mark.BAD, "not in sync", f"The {holders} differ in {counted(rows.differing, 'key')}"
+            sync_mark = Mark.ATTENTION if rows.marks[Mark.ATTRIBUTES] == rows.differing else Mark.BAD
+            verdict = sync_mark, "not in sync", f"The {holders} differ in {counted(rows.differing, 'key')}"
         elif failed or warned:
             says = f"{counted(failed + warned, 'key')} did not pass the rules for keys"
             lint_mark = Mark.BAD if failed else Mark.ATTENTION

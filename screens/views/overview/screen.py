@@ -380,6 +380,8 @@ class OverviewScreen(ClusterBaseScreen):
                 bullet = ("–", TextRole.MUTED)
             areas += [bullet, (f" {name}{gap}", name_role)]
         areas[-1] = areas[-1][0].rstrip(), areas[-1][1]
+        if sum(len(text) for text, _ in areas) > room.width:
+            areas[-1] = " Certs", areas[-1][1]
         most_lines = 2 if self.has_class("-tall") or not self.table.rows.items else 1
         return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note, most_lines), tuple(areas)]
 

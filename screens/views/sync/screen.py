@@ -51,8 +51,10 @@ from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.home_paths import at_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
+from hsmctl.state.rules.open_problems import Standing
 from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    Clue,
     CoverageFinding,
     EvidenceKind,
     NextStep,
@@ -380,7 +382,11 @@ class SyncScreen(ClusterOrTokenScreen):
         """What earlier checks and the status found; it is shown until the cluster is checked here."""
         if self.check.replicas or self.cluster is None:
             return ()
-        return tuple(problem.details for problem in self.cluster_problems() if problem.details)
+        facts = self.fleet.facts(self.cluster)
+        stored = facts.open_problems if facts else ()
+        outdated_names = {problem.finding.name for problem in stored if problem.standing is Standing.HSM_GONE}
+        findings = (problem.details for problem in self.cluster_problems() if problem.details)
+        return tuple(_after_removal(finding) if finding.name in outdated_names else finding for finding in findings)
 
     def _fill(self) -> None:
         check = self.check
@@ -515,7 +521,9 @@ class SyncScreen(ClusterOrTokenScreen):
     def _explain(self) -> None:
         caution, repair = self._repair()
         self._evidence_panel.entitle(self._title())
-        finished = None if repair else self.finished_repair
+        finished = self.finished_repair
+        if finished and all(problem.mark is Mark.PENDING for problem in self.subject_problems()):
+            repair = None  # a key that AWS is still copying does not take the place of the list
         self.set_class(not (repair or finished), "-quiet")
         wants_keys = self._unfolded or self._searching or (self.check.replicas and not self.check.through_host)
         self.set_class(bool(finished or (repair and repair.title)) and not wants_keys, "-repair")
@@ -588,6 +596,12 @@ class SyncScreen(ClusterOrTokenScreen):
         lines = sync_evidence.clue_lines(tuple(sync_coverage.row_clues(row, report.evidence)), row.mark, room.width)
         members = sync_coverage.row_members(row, report)
         return [*lines, *sync_evidence.name_lines("Compared", members, Size(room.width, room.height - len(lines)))]
+
+
+def _after_removal(finding: CoverageFinding) -> CoverageFinding:
+    """Return a finding without its evidence, which is about an HSM that has been removed since."""
+    clue = Clue("A new check is needed", f"{finding.sentence}.", "")
+    return replace(finding, cause="", says="not checked again", effect="", clues=(clue,))
 
 
 def _identity(row: Row) -> Hashable:
