@@ -653,8 +653,9 @@ def test_after_a_change_by_someone_else_the_advice_corrects_the_stored_copy(vaul
     vault.change("crypto_user", "--sink ssm:/hsm/new")
     vault.journal.written.clear()
     vault.change("admin", "--sink ssm:/hsm/unrelated")
-    _, next_step = advice_after_a_refusal(vault)
-    assert next_step == "Store the current password of crypto_user in ssm:/hsm/crypto_user"
+    checked, next_step = advice_after_a_refusal(vault)
+    assert "Store the current password of crypto_user in ssm:/hsm/crypto_user" in checked
+    assert next_step == f"hsmctl sync check {world.CLUSTER}"
 
 
 def test_after_an_interrupted_change_the_advice_resumes_it(vault: Vault) -> None:
