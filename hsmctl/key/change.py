@@ -268,7 +268,7 @@ class KeyChange(Service):
         plan = self._attribute_plan(f"change {_count_or_name(changed)}", scope, replica, steps, *warnings)
         if "label" not in wanted or not all(check.met for check in plan.preconditions):
             return plan
-        kept = self.use(KeyLabels).failures(replica, [identity_after(key.identity, wanted) for key in changed])
+        kept = self.use(KeyLabels).preconditions(replica, [identity_after(key.identity, wanted) for key in changed])
         return replace(plan, preconditions=(*kept, *plan.preconditions))
 
     def plan_rename(self, scope: ChangeScope, choose: ChooseKeys, label: bytes, *, seconds: float) -> Plan:

@@ -131,7 +131,7 @@ class KeyCopy(Service):
                 *check_copyable(objects, source_content.keys, source),
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).for_replica(target.replica)),
                 *check_keys(objects, target_content.keys, source),
-                *self.use(KeyLabels).failures(target.replica, [key.identity for key in objects]),
+                *self.use(KeyLabels).preconditions(target.replica, [key.identity for key in objects]),
             ),
             warnings=tuple(
                 f"the private key {key.identity} is not copied; to copy the whole pair, name it too"

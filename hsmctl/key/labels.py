@@ -40,14 +40,17 @@ class KeyLabels(Service):
     """Checks the labels that objects are to get, after the token has accepted the password. No key is used."""
 
     def check(self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None) -> None:
-        """Raise Conflict if a missing key has one of the labels, and the errors of `failures`."""
-        for failure in self.failures(replica, new, session):
-            failure.check()
+        """Raise Conflict if a missing key has one of the labels, and the errors of `preconditions`."""
+        for check in self.preconditions(replica, new, session):
+            check.check()
+            _logger.warning("not checked that %s: %s", check.what, check.why)
 
-    def failures(
+    def preconditions(
         self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None
     ) -> tuple[Precondition, ...]:
-        """A failed check for each label that a missing key has; a `session` that has started saves time.
+        """A failed check for each label that a missing key has, or an unknown one if not every HSM was asked.
+
+        A `session` that has started saves time.
 
         Raises:
             HsmctlError: The host has cloudhsm-cli and it gave no answer, or earlier checks cannot be read.
@@ -60,10 +63,10 @@ class KeyLabels(Service):
             return ()
         with ExitStack() as stack:
             session = session or stack.enter_context(closing(BackgroundSession(self.connection, replica)))
-            return labels_of_uneven_keys(cluster_id, keys, self._ask(replica, session, {key.label for key in keys}))
+            return self._ask(replica, session, keys)
 
-    def _ask(self, replica: Replica, session: BackgroundSession, labels: Collection[bytes]) -> Sequence[ReportedKey]:
-        """The keys that cloudhsm-cli lists; none, with a warning, where it cannot tell more than the token."""
+    def _ask(self, replica: Replica, session: BackgroundSession, keys: Sequence[Identity]) -> tuple[Precondition, ...]:
+        labels = {key.label for key in keys}
         is_free = f"label {some(sorted(map(text, labels)))} is free on every HSM"
         deadline = self.clock.monotonic() + step_seconds(self.connection)
         reports: Sequence[ReportedKey] = ()
@@ -71,8 +74,7 @@ class KeyLabels(Service):
             reports = session.ask(partial(keys_with_labels, labels=labels), deadline)()
         except HsmctlError as error:
             if session.connected_hsms is None and self._works_without_cli(replica, error):
-                _logger.warning("not checked that %s: %s", is_free, error)
-                return ()
+                return (Precondition(what=is_free, holds=True, unknown=True, why=str(error)),)
             if isinstance(error, Denied):
                 raise
             if not isinstance(error, Conflict):
@@ -80,11 +82,14 @@ class KeyLabels(Service):
             if (session.connected_hsms or 0) >= NEEDED_HSMS:  # with fewer, the availability check refuses every listing
                 check = Command("sync check", cluster=replica.cluster_id)
                 raise Conflict(f"cannot check that {is_free}", str(error), check) from error
+        if failures := labels_of_uneven_keys(replica.cluster_id, keys, reports):
+            return failures
         connected = session.connected_hsms or 0
         members = self.account.anywhere(replica.cluster_id).member_count
         if connected < members:
-            _logger.warning("not checked that %s: %s reaches %d of %d", is_free, session.host, connected, members)
-        return reports
+            why = f"{session.host} is connected to {connected} of {members} HSMs"
+            return (Precondition(what=is_free, holds=True, unknown=True, why=why),)
+        return ()
 
     def _works_without_cli(self, replica: Replica, error: HsmctlError) -> bool:
         """Whether cloudhsm-cli did not start because it is not set up, rather than because something gave no answer.

@@ -130,7 +130,8 @@ class KeyRotation(Service):
         steps = (create, *replication_check(new, replica, scope.cluster_id, needed_for), *sharing)
         preconditions = (*free, *access.preconditions)
         if not old_label and all(check.met for check in preconditions):
-            preconditions += self.use(KeyLabels).failures(replica, identities)
+            preconditions += self.use(KeyLabels).preconditions(replica, identities)
+        preconditions = self._without_unproved_ticks(replica, free, preconditions)
         if disable:
             disabling = self._plan_disabling(scope, old, seconds)
             same_users = []
@@ -192,7 +193,7 @@ class KeyRotation(Service):
             preconditions += [check for check in renaming.preconditions if check not in preconditions]
         if all(check.met for check in preconditions):
             renamed = [identity._replace(label=label) for identity, label in new_labels.items()]
-            preconditions += self.use(KeyLabels).failures(scope.replicas[0], renamed)
+            preconditions += self.use(KeyLabels).preconditions(scope.replicas[0], renamed)
         warning = (
             f"what the old key encrypted, wrapped or signed then needs {old_label}, "
             "and its certificates do not fit the new key"
@@ -203,8 +204,20 @@ class KeyRotation(Service):
                 f"rotate {old} and rename the old key to {old_label}", scope.replicas[0]
             ),
             steps=(*rotation.steps, *take_over, *(step for renaming in renamings for step in renaming.steps)),
-            preconditions=tuple(preconditions),
+            preconditions=self._without_unproved_ticks(scope.replicas[0], free, preconditions),
             warnings=(*rotation.warnings[:-1], warning),  # the last one advises to switch programs to the new label
+        )
+
+    def _without_unproved_ticks(
+        self, replica: Replica, free: Sequence[Precondition], checks: Sequence[Precondition]
+    ) -> tuple[Precondition, ...]:
+        """The checks, in which a label is `free` only if cloudhsm-cli has confirmed what one HSM listed."""
+        is_doubted = any(check.unknown or not check.holds for check in checks)
+        if not replica.cluster_id or (self.connection.host_names(replica.cluster_id) and not is_doubted):
+            return tuple(checks)
+        why = "known only of the HSM that answered"
+        return tuple(
+            replace(check, unknown=True, why=why) if check in free and check.holds else check for check in checks
         )
 
     def _plan_renaming(self, scope: ChangeScope, retired: Mapping[Key, bytes], label: bytes, seconds: float) -> Plan:
@@ -327,7 +340,9 @@ class KeyRotation(Service):
         """Refuse to hand a label on if the old key can no longer get its new one, as after a long interruption."""
         labels = [*map(bytes.fromhex, FreeLabelsInputs.of(step.inputs).free_labels)]
         checks = _free_labels(replica, token, labels, "--rename-old")
-        checks += self.use(KeyLabels).failures(replica, [Identity(ObjectClass.SECRET, b"", label) for label in labels])
+        checks += self.use(KeyLabels).preconditions(
+            replica, [Identity(ObjectClass.SECRET, b"", label) for label in labels]
+        )
         for check in checks:
             replace(check, fix="rename that key and resume the operation, or abandon it").check()
 

@@ -273,6 +273,13 @@ def test_a_host_need_not_have_cloudhsm_cli_but_must_answer(unchecked, error, cod
     assert unchecked.key(CREATING[0]).code == code
 
 
+@pytest.mark.parametrize(("connected", "sign"), [(3, "✓"), (2, "?")])
+def test_a_label_gets_a_tick_only_if_every_hsm_was_asked(unchecked, connected, sign):
+    unchecked.consoles.cluster.connected = set(HSMS[:connected])
+    lines = unchecked.key("rotate kek --label gone --dry-run").out.splitlines()
+    assert {line.split()[0] for line in lines if "label gone is free" in line} == {sign}
+
+
 def test_a_renaming_asks_again_when_it_runs(unchecked):
     changes = unchecked.hsmctl(unchecked.context).use(KeyChange)
     (step,) = changes.plan_rename(unchecked.scope(), list, b"gone", seconds=30).steps

@@ -58,7 +58,7 @@ def public_label_like(private: bytes, public: bytes, new_private: bytes) -> byte
     """The label that goes with `new_private` as `public` goes with `private`; two labels never become one."""
     if private == public or not private:
         return new_private
-    stem = commonprefix([private, public])  # noqa: RUF071 - labels are no paths
+    stem = commonprefix([private, public]) or b""  # noqa: RUF071 - labels are no paths
     private_ending = private.removeprefix(stem)
     public_word = HALF_IN_LABEL.search(public.lower())
     new_word = HALF_IN_LABEL.search(new_private.lower())

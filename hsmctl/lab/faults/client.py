@@ -20,6 +20,7 @@ from hsmctl.lab.client.configuration_file import (
 )
 from hsmctl.lab.faults.fault import ActiveFaults, Fault
 from hsmctl.lab.folder import write_private
+from hsmctl.lab.hsm.hash_strength import STRICT_HASH_FILE
 
 _NOBODY = 254
 """The last host number of a subnet, which no HSM gets."""
@@ -38,12 +39,12 @@ class ClientFaults:
 
     def prepare(self, fault: Fault) -> Fault:
         """Determine the changes of the client's files."""
-        if fault.name == "client-strict-hash":  # each signature looks it up
-            return replace(fault, detail={"files": {}})
         if fault.name == "client-stale":
             files = self._outdated(fault.hsm)
         elif fault.name == "client-ca":
             files = self._other_ca()
+        elif fault.name == "client-strict-hash":
+            files = self._strict_hashes()
         else:
             files = self._strict_listing()
         if all(before == after for before, after in files.values()):
@@ -86,6 +87,11 @@ class ClientFaults:
         before = path.read_text()
         after = json.dumps({"strict_list": "named"} | json.loads(before))
         return {str(path.relative_to(self.installation.root)): (before, after)}
+
+    def _strict_hashes(self) -> Files:
+        path = self.installation.etc / STRICT_HASH_FILE
+        path.touch()
+        return {str(path.relative_to(self.installation.root)): (path.read_text(), "on")}
 
     def _other_ca(self) -> Files:
         """Another CA's certificate."""

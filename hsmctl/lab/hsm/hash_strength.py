@@ -5,15 +5,18 @@ The lab makes it only with the fault `client-strict-hash`.
 
 from __future__ import annotations
 
-from hsmctl.lab.faults.fault import ActiveFaults
+from hsmctl.lab.client.configuration_file import Installation
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.hsm.record import NodeRecord
+
+STRICT_HASH_FILE = "strict-hash"
+"""A file of the client that is not empty while the fault is active."""
 
 
 def checks_hash_strength(folder: NodeFolder, record: NodeRecord) -> bool:
     """Whether the check applies to the keys of this HSM."""
-    faults = ActiveFaults(LabFolder(folder.path.parent.parent).faults)
-    return record.place.mode == "FIPS" and bool(faults.of("client-strict-hash"))
+    switch = Installation.below(LabFolder(folder.path.parent.parent).client).etc / STRICT_HASH_FILE
+    return record.place.mode == "FIPS" and switch.exists() and bool(switch.read_text())
 
 
 def why_too_weak(digest_bytes: int, curve_bits: int) -> str:
