@@ -28,9 +28,9 @@ _OTHER_PERIOD = timedelta(days=2 * 365)
 UNKNOWN_AGE = "unknown-age"
 """The `about` of a waiver that accepts the keys of unknown age, and none that is known to be too old."""
 _ACCEPT_OR_ROTATE = (
-    "to accept keys of unknown age: "
+    "accept the keys of unknown age with a waiver; "
     + add_waiver("KY-07", UNKNOWN_AGE)
-    + "; to get a key of known age: "
+    + "; or get a key of known age: "
     + Command("key rotate", Blank("KEY"), cluster=SAME_CLUSTER, options={"--label": Blank("NEW")})
 )
 _UNKNOWN = Doubt(

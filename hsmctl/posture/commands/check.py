@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import click
 
-from hsmctl.base.command import commands_in
+from hsmctl.base.command import advice_lines, commands_in
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Severity
@@ -132,7 +132,8 @@ def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterato
         yield from wrapped("  –", f"waived: {says}".split(), page.width, 4)
     if row.outcome == PostureOutcome.BROKEN:
         yield from wrapped("  why", f"{row.why} ({row.basis})".split(), page.width, 8)
-    yield from dict.fromkeys(f"  next: {observation.fix}" for observation in listed if observation.fix)
+    for fix in dict.fromkeys(observation.fix for observation in listed if observation.fix):
+        yield from advice_lines("  next: ", fix)
 
 
 def _evidence(row: PostureRuleRow) -> str:

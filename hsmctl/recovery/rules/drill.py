@@ -136,7 +136,7 @@ def _without_differences(
         return replace(base, says=says, fix=_after_next_backup(base))
     keys = manifest.scope.keys
     if key_count < len(manifest.keys):
-        keys = f"{key_count:,} of the manifest's {counted(len(manifest.keys), 'key')}, all that existed then"
+        keys = f"{key_count:,} of the manifest's {counted(len(manifest.keys), 'key')}; the rest did not exist then"
     elif not manifest.scope.complete:
         keys = f"the {counted(key_count, 'key')} of {user_names(manifest.listed_by)}"
     return replace(base, verdict=DrillVerdict.PASSED, says=f"restored {counted(user_count, 'user')} and {keys}", fix="")
