@@ -52,7 +52,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "overview": ("", "Recent events"),
     "backups": ("", "backup-q2w3e4r5t6y"),
     "more": ("", "Recovery"),
-    "fix": ("", "Nothing to fix here"),
+    "fix": ("", "Nothing to fix"),
     "copy_fix": ("", "no command to copy here"),
     "hsm": (HSMS[1][-4:], f"› {HSMS[1]}"),
     "back": ("", _shows("overview")),
