@@ -26,8 +26,17 @@ from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan, confirmation_reason, confirms
+from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.change.rules.plan_summary import is_summarized, summarized
-from hsmctl.cli.change_view import CHANGE, CompletedChange, change_document, plan_document, plan_lines, plan_view
+from hsmctl.cli.change_view import (
+    CHANGE,
+    CompletedChange,
+    change_document,
+    folded_document,
+    plan_document,
+    plan_lines,
+    plan_view,
+)
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.progress_line import LINE
@@ -143,9 +152,9 @@ def run_change(
     plan = _with_saving(session, options, connection.operations.with_preconditions(plan))
     if options.dry_run:
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
-        return session.show(plan_view(plan), plan_document(plan), region=plan.region, code=code)
+        return session.show(plan_view(plan, session.out.runnable), plan_document(plan), region=plan.region, code=code)
     shown = plan if session.out.format is Format.WIDE else summarized(plan)
-    for line in plan_lines(session.out.runnable(plan_document(shown)), session.cluster_names()):
+    for line in plan_lines(session.out.runnable(folded_document(shown)), session.cluster_names()):
         session.out.say(clipped(line))
     from hsmctl.change.operations import check_preconditions
 
@@ -279,6 +288,8 @@ class _Narrator:
     headings: Mapping[int, str] | None
     operation_id: str = ""
     _plan: Plan | None = None
+    _row_numbers: Mapping[int, int] = field(default_factory=dict)
+    """By the step that begins it, the number of each row of the plan as it was shown."""
     _counts_steps: bool = False
     """Whether steps about single keys are only counted."""
     _skips_text: bool = False
@@ -290,6 +301,7 @@ class _Narrator:
             case OperationStarted(operation_id, plan):
                 self.operation_id = operation_id
                 self._plan = plan
+                self._row_numbers = {row.step_numbers[0]: row.number for row in plan_rows(plan.steps)}
                 self._counts_steps = is_summarized(plan)
                 self._say(f"operation {operation_id}")
             case StepStarted(number, step):
@@ -299,7 +311,7 @@ class _Narrator:
                 if self._skips_text:
                     self._count(number)
                 elif self.headings is None:
-                    self._say(f"  {number} {step.says}")
+                    self._say(f"  {self._row_numbers.get(number, ' ')} {step.says}")
                 elif number in self.headings:
                     self._say(f"  {self.headings[number]}")
             case StepProgress(_, text, elapsed, usual):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
@@ -12,6 +12,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clipped, lasting
 from hsmctl.change.rules.event import OperationFinished
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
+from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.change.rules.plan_summary import is_summarized, summarized
 from hsmctl.cli.view import Page, View
 
@@ -111,6 +112,11 @@ def plan_document(plan: Plan) -> PlanShown:
     )
 
 
+def folded_document(plan: Plan) -> PlanShown:
+    """The document for the text of a plan, in which a request and its wait are one step."""
+    return plan_document(replace(plan, steps=tuple(row.step for row in plan_rows(plan.steps))))
+
+
 def change_document(finished: OperationFinished, plan: Plan, next_command: str = "") -> CompletedChange:
     """The result of a plan as a document; long texts such as certificates are shown by `operation show` only."""
     short_results = {name: value for name, value in finished.found.items() if "\n" not in value}
@@ -166,7 +172,7 @@ def plan_lines(plan: PlanShown, names: ClusterNames, *, wide: bool = False) -> I
     for precondition in dict.fromkeys((*plan.preconditions, *of_steps)):
         yield from _precondition_lines(precondition, wide=wide)
     yield from map(_step_line, plan.steps)
-    yield from (f"warning: {warning}" for warning in plan.warnings)
+    yield from (f"warning: {warning}" for warning in dict.fromkeys(plan.warnings))
     if plan.cost:
         yield f"cost: {plan.cost}"
 
@@ -193,17 +199,16 @@ def _dry_run_lines(plan: PlanShown, page: Page) -> Iterator[str]:
     yield f"Nothing was changed. To apply the plan, {advice}"
 
 
-def plan_view(plan: Plan) -> View[PlanShown]:
-    """The output of a dry run. The text of a plan for many keys is a summary; `-o wide` and JSON have every step."""
-    if not is_summarized(plan):
-        return PLAN
+def plan_view(plan: Plan, runnable: Callable[[PlanShown], PlanShown]) -> View[PlanShown]:
+    """The output of a dry run. Its text folds waits, and sums up many keys; `-o wide` and JSON have every step."""
 
     def lines(document: PlanShown, page: Page) -> Iterator[str]:
         if page.wide:
             yield from _dry_run_lines(document, page)
             return
-        yield from _dry_run_lines(plan_document(summarized(plan)), page)
-        yield "To list every key, add -o wide"
+        yield from _dry_run_lines(runnable(folded_document(summarized(plan))), page)
+        if is_summarized(plan):
+            yield "To list every key, add -o wide"
 
     return replace(PLAN, lines=lines)
 

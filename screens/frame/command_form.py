@@ -19,12 +19,12 @@ from hsmctl.screens.frame.unavailable_command import is_undeclared
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.typed_settings import TypedSettings
+from hsmctl.screens.state.typed_settings import TypedSettings, shell_line
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.result_window import ResultWindow
 
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, command_line, first, settled
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, first, settled
 from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
@@ -299,9 +299,7 @@ class _FormRun:
             refused = None
 
     async def _confirm(self, plan: Plan, values: FieldValues) -> bool:
-        secret_names = {field.name for field in self.form.fields if field.secret}
-        public_values = {name: texts for name, texts in values.items() if name not in secret_names}
-        line = command_line(self.form, public_values, context_options(self.session.connection.context))
+        line = shell_line(self.form, values, context_options(self.session.connection.context))
         again = partial(self._plan_again, values)
 
         def before() -> None:
@@ -413,7 +411,8 @@ def context_options(context: Context) -> tuple[str, ...]:
         return ("--lab",)
     if context.name:
         return ("-c", context.name)
-    return ()
+    chosen = {"--profile": context.profile, "--region": context.region}
+    return tuple(word for option, value in chosen.items() if value for word in (option, value))
 
 
 def _lines(output: Iterable[str]) -> Iterable[Spans]:

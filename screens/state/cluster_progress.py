@@ -16,6 +16,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
+from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.io.certificate_rules import CertificateChecker, CertificateSummary
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
@@ -57,6 +58,11 @@ _OF_PLAN = {
 }
 
 
+def stage_by_step(plan: Plan) -> dict[int, Stage]:
+    """Return the stage of each step of a `cluster up`, by its number."""
+    return {number: _OF_PLAN[name] for name, numbers in stages(plan.steps).items() for number in numbers}
+
+
 @dataclass(frozen=True, kw_only=True)
 class ClusterProgress:
     """What is known about a cluster that is being brought up."""
@@ -95,10 +101,8 @@ class ClusterProgress:
         """The steps of the operation."""
         records_by_stage: dict[Stage, tuple[StepRecord, ...]] = {}
         if operation := self.operation:
-            for name, numbers in stages(operation.plan.steps).items():
-                stage = _OF_PLAN[name]
-                records = (operation.steps[number - 1] for number in numbers)
-                records_by_stage[stage] = (*records_by_stage.get(stage, ()), *records)
+            for number, stage in stage_by_step(operation.plan).items():
+                records_by_stage[stage] = (*records_by_stage.get(stage, ()), operation.steps[number - 1])
         return records_by_stage
 
     @cached_property

@@ -41,7 +41,7 @@ class PlanWording:
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps and warnings reworded."""
         steps = tuple(replace(step, says=self.named(step.says)) for step in plan.steps)
-        warnings = tuple(self.named(self._advice(warning)) for warning in plan.warnings)
+        warnings = tuple(self.named(self._advice(warning)) for warning in dict.fromkeys(plan.warnings))
         return replace(plan, title=self.named(plan.title), steps=steps, warnings=warnings)
 
     def check(self, check: Precondition) -> Precondition:

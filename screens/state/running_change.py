@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
+from hsmctl.screens.state.step_counter import position_text
+
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.operation import Operation, StepState
@@ -53,6 +55,11 @@ class RunningChange:
     def running(self) -> bool:
         """Whether it is still running."""
         return self.ended is None
+
+    @property
+    def position(self) -> str:
+        """Which step is running, and of how many."""
+        return position_text(self.plan, max(self.done, self.number - 1))
 
     def spent(self, number: int, now: datetime) -> timedelta | None:
         """Return the time that a step took, or has taken so far; None if it did not run here."""

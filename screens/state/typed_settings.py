@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import shlex
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from hsmctl.app.form_fields import FieldValues, FormAnswer, first
+from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, command_line, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings.editor import editing
@@ -37,6 +38,45 @@ def client_entry(address: str, source: str, *, sudo: bool) -> dict[str, Any]:
     if sudo:
         entry["sudo"] = True
     return entry
+
+
+def shell_line(form: Form, values: FieldValues, begin: Sequence[str]) -> str:
+    """Return what does the same as a form in a shell: its command, after the one that saves the typed settings."""
+    secret_names = {field.name for field in form.fields if field.secret}
+    line = command_line(form, {name: texts for name, texts in values.items() if name not in secret_names}, begin)
+    settings: dict[str, Any] = {}
+    if host := _typed_host(values):
+        settings |= {
+            f"clients.{host['name']}.{key}": value for key, value in host.items() if key != "name" or len(host) == 1
+        }
+    name = first(values, "name") or "NAME"
+    settings |= {f"cluster.{name}.{key}": value for key, value in _typed_table(values).items()}
+    if not settings:
+        return line
+    words = [word for setting in typed_settings(settings).items() for word in setting]
+    return f"{shlex.join(('hsmctl', *begin, 'config', 'set', *words))} && {line}"
+
+
+def _typed_host(values: FieldValues) -> dict[str, Any]:
+    """Return the new client host as the configuration file has it; empty if none is typed."""
+    if not first(values, ADDRESS):
+        return {}
+    entry = client_entry(first(values, ADDRESS), first(values, "source"), sudo=bool(first(values, "sudo")))
+    entry["name"] = first(values, "host")
+    return entry | {name: first(values, name) for name in ("cli", "config_folder") if first(values, name)}
+
+
+def _typed_table(values: FieldValues) -> dict[str, Any]:
+    """Return the table of the new cluster as the configuration file has it; empty if it needs none."""
+    hosts = list(values.get(HOSTS, ()))
+    if first(values, "name") and first(values, ADDRESS):
+        hosts.append(first(values, "host"))
+    table: dict[str, Any] = {}
+    if hosts:
+        table["clients"] = hosts
+    if ca_file := first(values, CA_FILE):
+        table["customer_ca"] = str(Path(ca_file).absolute())
+    return table
 
 
 class TypedSettings:
@@ -94,11 +134,9 @@ class TypedSettings:
 
     def _with_host(self, context: Context, values: FieldValues) -> Context:
         self._host = {}
-        if not first(values, ADDRESS):
+        entry = _typed_host(values)
+        if not entry:
             return context
-        entry = client_entry(first(values, ADDRESS), first(values, "source"), sudo=bool(first(values, "sudo")))
-        entry["name"] = first(values, "host")
-        entry.update({name: first(values, name) for name in ("cli", "config_folder") if first(values, name)})
         (client,) = context_from(context.name, {"clients": [entry]}, self._path).clients
         if client in context.clients:  # its plan was cancelled, and is asked for again
             return context
@@ -111,16 +149,11 @@ class TypedSettings:
         """Without a table, every host is expected to reach the new cluster and the others."""
         self._tables = {}
         name = first(values, "name")
-        hosts = list(values.get(HOSTS, ()))
-        if name and first(values, ADDRESS):
-            hosts.append(first(values, "host"))
-        table: dict[str, Any] = {}
+        table = _typed_table(values)
+        hosts = table.get("clients", ())
         entry = ClusterEntry(clients=tuple(hosts) or None)
-        if hosts:
-            table["clients"] = hosts
-        if ca_file := first(values, CA_FILE):
-            entry = replace(entry, customer_ca=Path(ca_file).absolute())
-            table["customer_ca"] = str(entry.customer_ca)
+        if "customer_ca" in table:
+            entry = replace(entry, customer_ca=Path(table["customer_ca"]))
         if not table or name in context.cluster:
             return context
         if unknown := set(hosts) - {client.name for client in context.clients}:

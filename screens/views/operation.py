@@ -19,12 +19,13 @@ from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, FIX, RE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.step_counter import numbered_rows, step_count
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
-from hsmctl.screens.widgets.plan_text import plan_lines
+from hsmctl.screens.widgets.plan_text import number_labels, plan_lines
 from hsmctl.screens.widgets.reason_window import ReasonWindow
 from hsmctl.screens.widgets.result_window import ResultWindow
 from hsmctl.screens.widgets.table import Table
@@ -38,6 +39,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, instant, lasting
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Plan
+from hsmctl.change.rules.plan_rows import row_state
 from hsmctl.cluster.rules.takeover import risk_after
 
 
@@ -141,6 +143,12 @@ class OperationEntry:
         steps = self.journaled.steps if self.journaled else ()
         return sum(record.state is StepState.DONE for record in steps)
 
+    @property
+    def progress(self) -> str:
+        """The finished steps and all steps, as the views count them."""
+        done, total = step_count(self.plan, self.done)
+        return f"{done}/{total}"
+
     def step(self, number: int) -> StepState:
         """Return the state of a step."""
         if self.run is not None:
@@ -180,8 +188,11 @@ def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
 
 def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0) -> Iterator[Spans]:
     """Show the steps with the time they took and usually take, and a bar of both below the current one."""
-    for number, step in enumerate(entry.plan.steps[after:], after + 1):
-        state = entry.step(number)
+    rows = [row for row in numbered_rows(entry.plan) if row.number > after]
+    labels = number_labels(rows)
+    for row in rows:
+        step = row.step
+        state = row_state([entry.step(number) for number in row.step_numbers])
         in_progress = entry.running and state is StepState.UNCERTAIN
         mark: Mark | None = state.mark
         if in_progress:
@@ -190,7 +201,9 @@ def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0)
             mark = None
         spent = None
         if entry.run:
-            spent = entry.run.spent(number, now)
+            durations = [entry.run.spent(number, now) for number in row.step_numbers]
+            if any(duration is not None for duration in durations):
+                spent = sum(filter(None, durations), timedelta())
         usual = ""
         if step.usual and state is not StepState.DONE:
             usual = f"usually {lasting(step.usual)}"
@@ -208,7 +221,7 @@ def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0)
             bullet = sign(mark)
         else:
             bullet = ("○", TextRole.MUTED)
-        lead = SPACE, bullet, (f" {number:>2} ", TextRole.MUTED)
+        lead = SPACE, bullet, (f" {labels[row.step_numbers[0]]}", TextRole.MUTED)
         first, *more = wrap_spans((*lead, (capital(step.says), says_role)), width - len(times) - 2)
         times_role = TextRole.STRONG if in_progress else TextRole.MUTED
         yield apart(first, ((times, times_role),), width)
@@ -392,7 +405,8 @@ class OperationScreen(BaseScreen):
             return error_details(entry.run.error)
         if entry.result:
             return capital(entry.plan.title), _output_lines(entry.result)
-        state = ("State", f"{entry.state}, {entry.done} of {counted(len(entry.plan.steps), 'step')} done")
+        done, total = step_count(entry.plan, entry.done)
+        state = ("State", f"{entry.state}, {done} of {counted(total, 'step')} done")
         lines = [*fact_lines((state, *operation_facts(entry))), (), *plan_lines(entry.plan, width)]
         if entry.journaled and (entry.interrupted or entry.journaled.state is OperationState.ABANDONED):
             first: Spans = ()
@@ -513,9 +527,10 @@ class OperationScreen(BaseScreen):
             return [*lines, *_output_lines(entry.result)]
         now = self.session.connection.clock.now()
         steps = list(step_lines(entry, now, room.width))
-        if entry.running and entry.done > 1 and len(lines) + len(steps) > room.height:  # keep the current step in sight
-            folded = SPACE, sign(Mark.REPORTED), (f"    {entry.done} steps done", TextRole.MUTED)
-            steps = [folded, *step_lines(entry, now, room.width, after=entry.done)]
+        done, _ = step_count(entry.plan, entry.done)
+        if entry.running and done > 1 and len(lines) + len(steps) > room.height:  # keep the current step in sight
+            folded = SPACE, sign(Mark.REPORTED), (f"    {done} steps done", TextRole.MUTED)
+            steps = [folded, *step_lines(entry, now, room.width, after=done)]
         if lines:
             lines.append(())
         lines += [*steps, (), *fact_lines(operation_facts(entry), room.width)]
@@ -543,9 +558,7 @@ class OperationScreen(BaseScreen):
                 grows=True,
             ),
             TableColumn(heading=("STATE",), text=lambda line: line.state, draw=_state, width=10),
-            TableColumn(
-                heading=("STEPS",), text=lambda line: f"{line.done}/{len(line.plan.steps)}", width=6, align_right=True
-            ),
+            TableColumn(heading=("STEPS",), text=lambda line: line.progress, width=6, align_right=True),
             TableColumn(heading=("TIME",), text=took, width=10, align_right=True, from_width=90),
             TableColumn(
                 heading=("AGE",),

@@ -9,6 +9,7 @@ journal, or must be fixed first. What was typed stays when a password is refused
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -20,6 +21,7 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.plan_wording import CLIENTS_BOX, PlanWording, waiver_words
+from hsmctl.screens.state.step_counter import numbered_rows
 from hsmctl.screens.widgets import plan_text
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
@@ -43,6 +45,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
 from hsmctl.change.rules.plan_summary import summarized
+from hsmctl.change.saving import SAVE_SETTINGS
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.base_app import BaseApp
@@ -202,6 +205,7 @@ class ConfirmWindow(Window[Plan | None]):
             part.draw(lambda room, index=index: self._failed_lines(index, room.width))  # type: ignore[misc]
         self._verdict = Static(id="verdict")
         self._status = Detail()
+        self._permissions = _part(self._permission_lines)
 
     def _field(self, name: str, placeholder: str = "") -> Input:
         return Input(self._texts.get(name), placeholder=placeholder, name=name, compact=True, select_on_focus=False)
@@ -215,13 +219,14 @@ class ConfirmWindow(Window[Plan | None]):
     def compose(self) -> ComposeResult:
         """The plan, which scrolls; below it what must be seen and typed, and the buttons.
 
-        If the plan is longer than the window, the parts `if-long` take the place of the parts `if-short`.
+        If the plan is longer than the window, the parts `if-long` take the place of the parts `if-short`. Once a
+        step that cannot be undone is out of sight, the parts `if-pinned` take that of the parts `unless-pinned`.
         """
         plan = self._plan
         if not self._done:  # a resumed plan keeps its steps, which say what is done
             plan = summarized(plan)
         plan = self._wording.plan(plan)
-        final_steps = [numbered for numbered in enumerate(plan.steps, 1) if plan_text.is_final(numbered, self._done)]
+        final_steps = [row for row in numbered_rows(plan) if plan_text.is_final(row, self._done)]
         with self._frame:
             if self._plan.unmet:
                 yield VerticalGroup(*self._failed, classes="apart")
@@ -232,10 +237,10 @@ class ConfirmWindow(Window[Plan | None]):
             yield VerticalGroup(*self._folds(plan), classes="folds")
             with VerticalGroup(classes="foot"):
                 if len(final_steps) > _PINNED:
-                    steps = [step for _, step in final_steps]
+                    steps = [row.step for row in final_steps]
                     yield _part(partial(plan_text.final_summary_lines, steps), "-bad")
                 else:
-                    yield _part(partial(plan_text.final_lines, final_steps), "-bad if-long")
+                    yield _part(partial(plan_text.final_lines, final_steps), "-bad if-pinned")
                 yield _part(partial(plan_text.cost_lines, plan), "if-long")
                 yield _part(partial(plan_text.first_warning_lines, plan), "if-long")
                 yield from self._foot()
@@ -243,11 +248,13 @@ class ConfirmWindow(Window[Plan | None]):
     def _steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
         done = self._done
         yield _part(lambda _: [plan_text.heading("What happens")])
-        for is_final, steps in groupby(enumerate(plan.steps, 1), lambda numbered: plan_text.is_final(numbered, done)):
-            lines = partial(plan_text.step_lines, list(steps), done=done)
+        rows = numbered_rows(plan)
+        labels = plan_text.number_labels(rows)
+        for is_final, group in groupby(rows, lambda row: plan_text.is_final(row, done)):
+            lines = partial(plan_text.step_lines, list(group), labels, done=done)
             if is_final:
-                yield _part(partial(lines, summed_up=summed_up), "-bad if-short")
-                yield _part(partial(lines, summed_up=True), "-bad if-long")
+                yield _part(partial(lines, summed_up=summed_up), "-bad unless-pinned")
+                yield _part(partial(lines, summed_up=True), "-bad if-pinned")
             else:
                 yield _part(lines)
 
@@ -255,8 +262,10 @@ class ConfirmWindow(Window[Plan | None]):
         effects = partial(plan_text.effect_lines, plan, cluster=self._offer.cluster)
         cost = partial(plan_text.cost_lines, plan)
         if any(effects(0)) or any(cost(0)) or plan.warnings:
-            warnings = partial(plan_text.warning_lines, plan)
-            yield VerticalGroup(_part(effects), _part(cost, "if-short"), _part(warnings), classes="effects")
+            pinned = plan_text.pinned_warnings(plan)
+            first_warning = _part(partial(plan_text.warning_lines, pinned), "if-short")
+            warnings = _part(partial(plan_text.warning_lines, plan.warnings[len(pinned) :]))
+            yield VerticalGroup(_part(effects), _part(cost, "if-short"), first_warning, warnings, classes="effects")
 
     def _folds(self, plan: Plan) -> Iterator[Widget]:
         holding = [self._wording.check(check) for check in plan_text.checks_of(plan) if check.holds]
@@ -264,20 +273,32 @@ class ConfirmWindow(Window[Plan | None]):
         incomplete = [check for check in holding if check.is_partial]
         if passed:
             total = len(passed) + len(incomplete) + len(self._failed)
-            yield _fold(f"✓ {len(passed)} of {counted(total, 'check')} passed", partial(plan_text.check_lines, passed))
+            yield _fold(
+                f"✓ {len(passed)} of {counted(total, 'check')} passed", _part(partial(plan_text.check_lines, passed))
+            )
         if incomplete:
             title = f"{Mark.UNREADABLE.glyph} {counted(len(incomplete), 'check')} made only in part"
-            yield _fold(title, partial(plan_text.check_lines, incomplete))
-        command = self._command
-        if command and self._offer.without_clients:
-            command += " --update-clients" if self._updates_clients else " --no-update-clients"
+            yield _fold(title, _part(partial(plan_text.check_lines, incomplete)))
         names = []
         if plan.permissions:
             names.append("IAM permissions")
-        if command:
+        if self._command:
             names.append("command line")
         if names:
-            yield _fold(capital(" and ".join(names)), partial(plan_text.permission_lines, plan, command=command))
+            yield _fold(capital(" and ".join(names)), self._permissions)
+
+    def _permission_lines(self, width: int) -> Iterator[Spans]:
+        """Show the IAM actions, and the shell command with all that is chosen in this window."""
+        options = []
+        if self._offer.without_clients:
+            options.append("--update-clients" if self._updates_clients else "--no-update-clients")
+        if any(step.action == SAVE_SETTINGS for step in self._plan.steps):
+            options.append("--save")
+        for option, reason in self._reasons.items():
+            if reason.value.strip():
+                options += (option, reason.value.strip())
+        command = self._command and f"{self._command} {shlex.join(options)}".rstrip()
+        return plan_text.permission_lines(self._plan, width, command)
 
     def _foot(self) -> ComposeResult:
         yield _part(partial(plan_text.compared_lines, plan_text.checks_of(self._plan)))
@@ -340,6 +361,8 @@ class ConfirmWindow(Window[Plan | None]):
             candidates = [self.query_one(focus)]
         self.set_focus(candidates[0], scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
+        for name in ("scroll_y", "virtual_size"):
+            self.watch(self._frame, name, lambda: self.call_after_refresh(self._pin_hidden_steps), init=False)
 
     async def _show_anew(self, focus: str = "") -> None:
         """Show the plan that is chosen now, with what was typed."""
@@ -352,7 +375,7 @@ class ConfirmWindow(Window[Plan | None]):
 
     def on_resize(self) -> None:
         """Try whether the plan fits now."""
-        self._frame.remove_class("-long")
+        self._frame.remove_class("-long", "-pinned")
         self.call_after_refresh(self._fit)
 
     def on_descendant_focus(self) -> None:
@@ -372,12 +395,24 @@ class ConfirmWindow(Window[Plan | None]):
         self._frame.scroll_relative(y=by * max(1, visible_height - 2), animate=False)
 
     def _fit(self) -> None:
-        """If the plan is longer than the window, keep its cost and what cannot be undone in sight."""
+        """If the plan is longer than the window, keep its cost and its first warning in sight."""
         if self._frame.show_vertical_scrollbar:
             self._frame.add_class("-long")
         elif self._frame.outer_size.height < self.size.height:  # it scrolled only while the size was changing
-            self._frame.remove_class("-long")
+            self._frame.remove_class("-long", "-pinned")
         self._name_keys()
+        self.call_after_refresh(self._pin_hidden_steps)
+
+    def _pin_hidden_steps(self) -> None:
+        """Repeat the steps that cannot be undone above the buttons only if one is out of sight."""
+        frame = self._frame
+        if not frame.show_vertical_scrollbar:
+            return
+        top = frame.scroll_offset.y
+        bottom = top + frame.size.height - sum(foot.outer_size.height for foot in frame.query(".foot"))
+        regions = (part.virtual_region for part in frame.query(".unless-pinned"))
+        if any(region.y < top or region.bottom > bottom for region in regions):
+            frame.add_class("-pinned")
 
     def _name_keys(self) -> None:
         keys = []
@@ -396,6 +431,8 @@ class ConfirmWindow(Window[Plan | None]):
         """Show the waived conditions, and enable the Apply button once they are waived and confirmed."""
         for part in self._failed:
             part.update()
+        if self._reasons:
+            self._permissions.update()
         self._verdict.update(content([self._typing_note()]), layout=False)
         self._apply.disabled = bool(self.plan.unmet) or not self._matches
 
@@ -567,5 +604,5 @@ def _part(lines: Callable[[int], Iterable[Spans]], classes: str = "") -> Detail:
     return part
 
 
-def _fold(title: str, lines: Callable[[int], Iterable[Spans]]) -> Collapsible:
-    return Collapsible(_part(lines), title=title, collapsed_symbol="►", expanded_symbol="▼")
+def _fold(title: str, part: Detail) -> Collapsible:
+    return Collapsible(part, title=title, collapsed_symbol="►", expanded_symbol="▼")

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, cast
 
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.form_wording import error_in_form
+from hsmctl.screens.state.typed_settings import shell_line
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_list import Control, FieldList
@@ -25,7 +26,7 @@ from textual.binding import Binding, BindingType
 from textual.containers import VerticalGroup
 from textual.widgets import Button, Static
 
-from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, Layout, command_line
+from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, Layout
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 
@@ -35,7 +36,8 @@ if TYPE_CHECKING:
 FORM_SECONDS = 300.0
 """Time limit for the window, including the time to type a password. After it, the command continues in the background.
 """
-_COMMAND_LINES = 3
+_COMMAND_LINES = 7
+"""Enough for every form that is filled in by hand; a long list of marked keys is cut."""
 
 
 class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
@@ -225,11 +227,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         if self._note:
             self._show_line(((self._note, TextRole.MUTED),))
             return
-        secret = {field.name for field in self._form.fields if field.secret}
         try:
-            public_values = {name: values for name, values in self.filled.items() if name not in secret}
-            public_values |= self._fields.form.shown_as
-            line = command_line(self._form, public_values, self._context_options)
+            line = shell_line(self._form, {**self.filled, **self._fields.form.shown_as}, self._context_options)
         except UsageError as error:
             line = str(error)
         self._show_line((("$ ", TextRole.MUTED), (line, TextRole.ACCENT)))

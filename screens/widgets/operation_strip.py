@@ -58,11 +58,11 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
         times += f", usually {lasting(step.usual)}"
         if spent > step.usual:
             times_role = TextRole.WARN
-    count = f"  step {number}/{len(steps)}"
+    count = f"  {run.position}"
     room = width - len("● ") - len(count) - len(times) - 2
     title = shortened(capital(run.title), max(_SHORTEST_STEP, room))
     step_text = ""
     if room - len(title) > _SHORTEST_STEP:
-        step_text = f" {step.says}"
+        step_text = f": {step.says}"
     left = sign(Mark.PENDING), (f" {title}", TextRole.STRONG), (count, TextRole.PLAIN), (step_text, TextRole.MUTED)
     return apart(left, ((times, times_role),), width)

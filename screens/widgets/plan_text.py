@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from itertools import groupby
 from textwrap import wrap
 
 from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.step_counter import numbered_rows
 from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
@@ -16,12 +17,13 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, lasting, some
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
+from hsmctl.change.rules.plan_rows import PlanRow
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.key.rules.change_steps import KeyAction
 
-Numbered = tuple[int, Step]
 _MARGIN = 13
 """Width of the names of effects."""
+_LONGEST_PINNED = 170
 _HSM_CHANGES = {str(ClusterAction.CREATE_HSM): 1, str(ClusterAction.DELETE_HSM): -1}
 
 
@@ -30,31 +32,49 @@ def heading(text: str) -> Spans:
     return ((text, TextRole.HEADING),)
 
 
-def is_final(numbered: Numbered, done: Collection[int]) -> bool:
+def is_final(row: PlanRow, done: Collection[int]) -> bool:
     """Return whether a step is still to come and cannot be undone."""
-    number, step = numbered
-    return step.effect is Effect.DESTROY and number not in done
+    return row.step.effect is Effect.DESTROY and row.step_numbers[0] not in done
+
+
+def number_labels(rows: Iterable[PlanRow]) -> dict[int, str]:
+    """Return what stands before each row, by its first step: its number, unless the row above has the same."""
+    labels = {}
+    previous = 0
+    for row in rows:
+        labels[row.step_numbers[0]] = " · " if row.number == previous else f"{row.number:>2} "
+        previous = row.number
+    return labels
 
 
 def step_lines(
-    steps: Iterable[Numbered], width: int, done: Collection[int] = (), *, summed_up: bool = False
+    rows: Iterable[PlanRow],
+    labels: Mapping[int, str],
+    width: int,
+    done: Collection[int] = (),
+    *,
+    summed_up: bool = False,
 ) -> Iterator[Spans]:
     """Show steps with their usual times. Those that cannot be undone say so, or get a sign if they are `summed_up`."""
-    for number, step in steps:
+    for row in rows:
+        step = row.step
+        label = labels[row.step_numbers[0]]
         text = capital(step.says)
         note = ""
         if step.usual:
             note = f"about {lasting(step.usual)}"
-        if number in done:
-            note = "✓ done"
-            spans = (f"{number:>2} ", TextRole.MUTED), (text, TextRole.MUTED)
-        elif is_final((number, step), done) and summed_up:
-            spans = (f"{number:>2} {Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)
-        elif is_final((number, step), done):
+        if row.step_numbers[0] in done:
+            note = "✓ done" if row.step_numbers[-1] in done else "requested; the wait is left"
+            spans = (label, TextRole.MUTED), (text, TextRole.MUTED)
+        elif is_final(row, done) and summed_up:
+            spans = (f"{label}{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)
+        elif is_final(row, done):
             text += f". This {finality(step.undo_days, step.undone_by)}."
-            spans = (f"{number:>2} ", TextRole.BAD), (text, TextRole.BAD)
+            if len(f"{label}{text}  {note}") > width:  # that sentence matters more than the time
+                note = ""
+            spans = (label, TextRole.BAD), (text, TextRole.BAD)
         else:
-            spans = (f"{number:>2} ", TextRole.HEADING), (text, TextRole.PLAIN)
+            spans = (label, TextRole.HEADING), (text, TextRole.PLAIN)
         if note:
             first, *more = wrap_spans(spans, width - len(note) - 2)
             yield apart(first, ((note, TextRole.MUTED),), width)
@@ -63,10 +83,11 @@ def step_lines(
             yield from wrap_spans(spans, width)
 
 
-def final_lines(steps: Iterable[Numbered], width: int) -> Iterator[Spans]:
+def final_lines(rows: Iterable[PlanRow], width: int) -> Iterator[Spans]:
     """Remind of steps that cannot be undone, whose places in the list may be out of sight."""
-    for number, step in steps:
-        text = f"Step {number} {finality(step.undo_days, step.undone_by)}: {step.says}"
+    for row in rows:
+        step = row.step
+        text = f"Step {row.number} {finality(step.undo_days, step.undone_by)}: {step.says}"
         yield from wrap_spans(((f"{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)), width)
 
 
@@ -118,18 +139,26 @@ def _unpriced_cost(plan: Plan) -> str:
     return ""
 
 
-def warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
+def warning_lines(warnings: Iterable[str], width: int) -> Iterator[Spans]:
     """Show what the operator should know before starting."""
-    for warning in plan.warnings:
+    for warning in warnings:
         yield from wrap_spans((sign(Mark.ATTENTION), (f" {capital(warning)}", TextRole.WARN)), width)
 
 
+def pinned_warnings(plan: Plan) -> list[str]:
+    """Return the first warning, unless it is too long to stay in sight."""
+    return [warning for warning in plan.warnings[:1] if len(warning) <= _LONGEST_PINNED]
+
+
 def first_warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
-    """Remind in one line of the warnings, which may be out of sight."""
-    if first := next(warning_lines(plan, 10 * width), None):
-        is_all = len(plan.warnings) == 1 and sum(len(text) for text, _ in first) <= width
-        note = "" if is_all else f"{counted(len(plan.warnings), 'warning')} below the steps"
-        yield apart(first, ((note, TextRole.MUTED),), width)
+    """Keep the first warning in sight, and count the others, which may be out of it."""
+    pinned = pinned_warnings(plan)
+    others = len(plan.warnings) - len(pinned)
+    if pinned and others:
+        pinned[0] += f" ({counted(others, 'more warning')} below the steps)"
+    elif others:
+        pinned.append(f"{counted(others, 'warning')} below the steps")
+    return warning_lines(pinned, width)
 
 
 def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
@@ -202,11 +231,12 @@ def permission_lines(plan: Plan, width: int, command: str = "") -> Iterator[Span
 def plan_lines(plan: Plan, width: int) -> Iterator[Spans]:
     """Show a whole plan."""
     yield heading("Steps")
-    yield from step_lines(enumerate(plan.steps, 1), width)
+    rows = numbered_rows(plan)
+    yield from step_lines(rows, number_labels(rows), width)
     yield ()
     yield from effect_lines(plan, width)
     yield from cost_lines(plan, width)
-    yield from warning_lines(plan, width)
+    yield from warning_lines(dict.fromkeys(plan.warnings), width)
     yield from permission_lines(plan, width)
     if checks := checks_of(plan):
         yield from ((), heading("Checks"), *check_lines(checks, width))

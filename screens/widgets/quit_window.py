@@ -55,7 +55,7 @@ class QuitWindow(Window[bool]):
 
     def _lines(self) -> Iterator[Spans]:
         for run, context in self._runs:
-            step = f"  step {run.number} of {len(run.plan.steps)}"
+            step = f"  {run.position}"
             yield sign(Mark.PENDING), (f" {capital(run.plan.title)}", TextRole.STRONG), (step, TextRole.MUTED)
             if run.operation_id:
                 resume = for_shell(Command("operation resume", run.operation_id, cluster=None), context)

@@ -13,9 +13,11 @@ from support.net.connectivity import NAMES, Document, codes, scenario
 from support.net.network_world import REGION, SnapshotNetwork, cluster_of, collected, collector
 
 from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.net.answers import ask_ahead
 from hsmctl.net.collect import Collection
 from hsmctl.net.endpoints import Endpoints
 from hsmctl.net.explain import explain, load
+from hsmctl.net.needed_objects import client_objects
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery
 from hsmctl.net.rules.finding import FindingCode, NetVerdict
 from hsmctl.net.rules.missing_data import ACTIONS
@@ -285,3 +287,14 @@ def test_collections_for_one_result_ask_each_query_once():
     assert second.calls == 0
     assert second.sections == first.sections
     assert service.collect(ends).calls == first.calls
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_reading_the_clients_ahead_changes_no_result(name: str) -> None:
+    document = scenario(name)
+    ends = Endpoints(cluster=cluster_of(document), clients=load(document).clients)
+    service = collector(SnapshotNetwork(document["snapshot"]))
+    in_turn = explain(load(service.collect(ends).document))
+    service.account.keep_answers()
+    ask_ahead(service.connection, client_objects(ends.clients, ends.region))
+    assert explain(load(service.collect(ends).document)).pairs == in_turn.pairs

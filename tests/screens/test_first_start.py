@@ -12,6 +12,7 @@ from support.screens.stage import Stage
 from support.world import World
 
 from hsmctl.app.plans import playbook_of, with_guards, with_warnings
+from hsmctl.aws.errors import IamDenial
 from hsmctl.base.aws_profiles import described_profiles
 from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load
@@ -88,3 +89,14 @@ def test_a_profile_that_may_prompt_is_known_also_by_its_source(tmp_path: Path) -
         ("prod [eu]", "SSO, 111122223333", False),
         ("admin", "role", True),
     ]
+
+
+async def test_a_denied_region_leads_back_to_the_choice_and_is_not_saved(tmp_path: Path) -> None:
+    world = World()
+    async with _started(tmp_path, world) as stage:
+        await stage.pilot.press("down")
+        await stage.sees("1 cluster found")
+        world.plane.error = IamDenial("region forbidden")
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("region forbidden", "Save and connect")
+    assert not (tmp_path / "new/config.toml").exists()

@@ -53,7 +53,7 @@ async def test_an_hsm_is_added_through_the_plan_that_was_shown(tmp_path: Path) -
         await stage.settle()
         assert len(world.plane.held[CLUSTER].hsms) == 4
         await stage.press("x")
-        await stage.sees_line("Add 1 HSM to", "finished", "3/3")
+        await stage.sees_line("Add 1 HSM to", "finished", "2/2")
         await stage.sees("Write the addresses of all HSMs to app1, app2", "─ Add 1 HSM to", "d Show, copy, save")
         await stage.press("d")
         await stage.sees("IAM          cloudhsm:CreateHsm")
@@ -197,7 +197,7 @@ async def test_it_goes_on_wherever_one_looks_and_the_header_says_so(tmp_path: Pa
         await stage.sees("Create an HSM")
         await stage.pilot.press("right", "enter")
         await stage.sees_line("● 1 op")
-        await stage.sees_line("● Add 1 HSM to", "step 1/3")
+        await stage.sees_line("● Add 1 HSM to", "step 1 of 2")
         await stage.enter("stop")
         await stage.pilot.press("escape", "x")
         await stage.sees_line("● Add 1 HSM", "running")

@@ -41,7 +41,7 @@ async def test_cost_warnings_and_irreversible_steps_are_in_sight_once() -> None:
     async with opened() as stage:
         for plan, final in (
             (_plan(CREATE, _delete("hsm-a"), **priced), "Delete hsm-a. This cannot be undone"),
-            (_plan(CREATE, _delete("hsm-a"), *[WAIT] * 30, **priced), "Step 2 cannot be undone: delete hsm-a"),
+            (_plan(CREATE, _delete("hsm-a"), *[WAIT] * 30, **priced), "2 Delete hsm-a. This cannot be undone"),
             (_plan(*many, **priced), "30 steps cannot be undone, for hsm-0, hsm-1, hsm-2 and 27 more"),
         ):
             await stage.app.push_screen(ConfirmWindow(plan))

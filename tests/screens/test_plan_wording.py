@@ -13,6 +13,7 @@ from support.world import CLUSTER, World
 from hsmctl.base.command import Command, OptionAdvice, waive
 from hsmctl.base.settings import Context
 from hsmctl.change.rules.plan import Effect, Precondition, Step
+from hsmctl.change.rules.plan_rows import plan_rows
 
 WORDING = PlanWording(CLUSTER, "orders")
 
@@ -50,7 +51,7 @@ def test_advice_names_the_field_and_not_the_option(fix, waiver, shown):
 
 def test_a_step_that_can_be_undone_for_some_days_says_so():
     step = Step(action="a", says="delete it", effect=Effect.DESTROY, undo_days=7)
-    [line] = step_lines([(1, step)], 80)
+    [line] = step_lines(plan_rows([step]), {1: " 1 "}, 80)
     assert line[-1][0] == "Delete it. This cannot be undone after 7 days."
 
 

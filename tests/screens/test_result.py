@@ -62,7 +62,7 @@ def test_the_strip_has_title_step_and_times(width: int) -> None:
     )
     lines = strip_lines([run] * 3, ["sync check"], NOW + timedelta(minutes=3), width)
     first, others = ("".join(text for text, _ in line) for line in lines)
-    assert " ".join(first.split()) == "● Add 1 HSM to pay step 2/2 wait 3 min, usually 6 min"
+    assert " ".join(first.split()) == "● Add 1 HSM to pay step 2 of 2: wait 3 min, usually 6 min"
     assert len(first) == width
     assert others == "● 3 more operations running"
 

@@ -13,8 +13,8 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Cluster
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import HsmCreation
 
+_CREATING = (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM)
 _REMEMBERED = timedelta(days=1)
 """A refusal can have a cause that passes, so its zone is chosen again after this time."""
 
@@ -56,11 +56,11 @@ def zone_doubts(
         if operation.target != cluster.cluster_id or now - (operation.updated_at or now) > _REMEMBERED:
             continue
         for record in operation.steps:
-            if record.step.action not in (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM):
+            zone = record.step.inputs.get("zone", "")
+            if record.step.action not in _CREATING or zone not in cluster.subnets:
                 continue
-            zone = HsmCreation.of(record.step.inputs).zone
             has_closed_operation = bool(record.error) and record.error == operation.reason
-            if record.state is StepState.DONE and record.found:
+            if record.state is StepState.DONE and record.step.inputs.get("name") in record.found:
                 reasons.pop(zone, None)
             elif has_closed_operation and record.step.action == ClusterAction.CREATE_HSM:
                 reasons.pop(zone, None)

@@ -46,9 +46,7 @@ def change_lines(runs: Sequence[RunningChange], cluster: Cluster) -> Iterator[Sp
             says = run.messages[-1][1]
         else:
             says = "starting"
-        yield from note_lines(
-            sign(Mark.PENDING), f"{run.plan.title}: step {run.number} of {len(run.plan.steps)}, {says}"
-        )
+        yield from note_lines(sign(Mark.PENDING), f"{run.plan.title}: {run.position}, {says}")
 
 
 def _chain(name: str, *links: tuple[str, str | None] | str) -> Iterator[Spans]:

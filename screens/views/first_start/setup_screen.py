@@ -23,6 +23,7 @@ from textual.screen import Screen
 from textual.widgets import Input, Static
 
 from hsmctl.app.setup.dialog import SKIP, Question
+from hsmctl.aws.errors import IamDenial
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings.editor import editing
@@ -147,7 +148,7 @@ class SetupScreen(Screen[str | HsmctlError]):
             return
         except HsmctlError as error:
             if not self._context_name:
-                self.dismiss(self._save_without_sign_in())
+                self.dismiss(error if isinstance(error, IamDenial) else self._save_without_sign_in())
                 return
             self.tell(Mark.BAD, str(error), error.hint)
         self._has_ended = True

@@ -20,6 +20,7 @@ from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted, lasting
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect
+from hsmctl.change.rules.plan_rows import plan_rows, row_state
 from hsmctl.initialization.initialization import SIGNED
 from hsmctl.state.rules.initialization import ANCHOR
 
@@ -272,18 +273,21 @@ def _statements(progress: ClusterProgress, width: int) -> Iterator[Spans]:
 
 
 def _plan(stage: Stage, progress: ClusterProgress, width: int) -> Iterator[Spans]:
-    for record in progress.records.get(stage, ()):
-        step = record.step
-        done = record.state is StepState.DONE
+    of_stage = progress.records.get(stage, ())
+    for row in plan_rows([record.step for record in of_stage]):
+        step = row.step
+        records = [of_stage[number - 1] for number in row.step_numbers]
+        state = row_state([record.state for record in records])
+        done = state is StepState.DONE
         usual = ""
         if step.usual and not done:
             usual = f" (usually {lasting(step.usual)})"
         irreversible = "; cannot be undone" if step.effect is Effect.DESTROY and not done else ""
         if done:
             mark = sign(Mark.REPORTED)
-        elif record.error:
+        elif any(record.error for record in records):
             mark = sign(Mark.BAD)
-        elif record.state is StepState.UNCERTAIN:
+        elif state is StepState.UNCERTAIN:
             mark = sign(Mark.PENDING)
         else:
             mark = TO_DO

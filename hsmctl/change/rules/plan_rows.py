@@ -1,0 +1,60 @@
+"""The steps of a plan as people count them: a request and the wait for its result are one row."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from datetime import timedelta
+
+from hsmctl.change.rules.operation import StepState
+from hsmctl.change.rules.plan import Effect, Step
+
+_WAIT_HSM = "wait-hsm"
+_CREATE_HSM = "create-hsm"
+_WAITS_FOR_PREVIOUS = ("wait-cluster", "wait-copy", "wait-deleted", "wait-gone", "wait-key-store", "wait-kms-key")
+"""The actions, as the journal stores them, that only wait for the result of the change before them."""
+
+
+@dataclass(frozen=True, slots=True)
+class PlanRow:
+    """One row of a plan that is shown."""
+
+    number: int
+    step: Step
+    """Its first step, with the usual time of all."""
+    step_numbers: tuple[int, ...]
+    """Its steps, as the journal and JSON number them."""
+
+
+def plan_rows(steps: Sequence[Step]) -> list[PlanRow]:
+    """Join each wait with its request. Several HSMs can be requested before the first is awaited."""
+    rows: list[PlanRow] = []
+    requested_hsms: dict[str | None, int] = {}
+    follows_change = False
+    for number, step in enumerate(steps, 1):
+        index = None
+        if step.action == _CREATE_HSM:
+            requested_hsms[step.inputs.get("name")] = len(rows)
+        elif step.action == _WAIT_HSM:
+            index = requested_hsms.pop(step.inputs.get("name"), None)
+        elif step.action in _WAITS_FOR_PREVIOUS and follows_change:
+            index = len(rows) - 1
+        if index is None:
+            rows.append(PlanRow(len(rows) + 1, step, (number,)))
+        else:
+            rows[index] = _with_wait(rows[index], number, step)
+        follows_change = step.effect is not Effect.WAIT
+    return rows
+
+
+def row_state(states: Sequence[StepState]) -> StepState:
+    """The state of a row whose steps have these; the result of a request is not known before its wait has ended."""
+    if states[0] is not StepState.DONE:
+        return states[0]
+    return StepState.UNCERTAIN if states[-1] is StepState.PLANNED else states[-1]
+
+
+def _with_wait(row: PlanRow, number: int, wait: Step) -> PlanRow:
+    usual = sum(filter(None, (row.step.usual, wait.usual)), timedelta()) or None
+    step = replace(row.step, usual=usual, preconditions=(*row.step.preconditions, *wait.preconditions))
+    return PlanRow(row.number, step, (*row.step_numbers, number))

@@ -1,0 +1,85 @@
+"""A plan has a row for each action, one counter, and each warning once; a form's command line is complete."""
+
+import shlex
+from dataclasses import replace
+
+import pytest
+from hsmctl.screens.state.step_counter import numbered_rows, position_text
+from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS, shell_line
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+from support.command_run import hsmctl
+from support.initialization.empty_region import UP, EmptyRegion
+from support.screens.stage import opened
+from support.world import ZONES, World, three_hsms
+
+from hsmctl.app.forms import form
+from hsmctl.base.settings.loader import read
+from hsmctl.change.rules.operation import operations
+from hsmctl.change.rules.plan import Effect, Precondition, Step
+from hsmctl.cluster.hsms import Hsms
+
+
+def addition(zones):
+    return World().hsmctl().use(Hsms).plan_add(three_hsms(), zones, {})
+
+
+def test_the_text_joins_a_request_and_its_wait_and_json_does_not():
+    line = ("hsm", "add", "--count", "2", "--dry-run")
+    assert f"2 create an HSM in {ZONES[1]} (usually 6 min)" in hsmctl(World(), *line).out
+    assert "4 wait until" in hsmctl(World(), *line, "-o", "wide").out
+    assert len(hsmctl(World(), *line, "-o", "json").document["data"]["steps"]) == 4
+
+
+def test_a_new_cluster_is_counted_in_the_ten_steps_of_its_view(tmp_path):
+    region = EmptyRegion(tmp_path)
+    region.run(*UP)
+    plan = operations(region.journal.records())[0].plan
+    assert not [row for row in numbered_rows(plan) if row.step.says.startswith("wait")]
+    positions = dict.fromkeys(position_text(plan, done) for done in range(len(plan.steps) + 1))
+    assert list(positions) == [f"step {number} of 10" for number in range(1, 11)]
+
+
+@pytest.mark.parametrize("hsms", [1, 20])
+async def test_a_warning_stands_once_wherever_the_plan_is_scrolled(hsms):
+    plan = replace(addition(ZONES[:1] * hsms), warnings=("mind the gap", "mind the step", "mind the gap"))
+    async with opened() as stage:
+        await stage.app.push_screen(ConfirmWindow(plan))
+        await stage.sees("Mind the gap")
+        await stage.press("pagedown", "pagedown")
+        await stage.sees("Mind the step")
+        assert stage.text.count("Mind the gap") == 1
+
+
+async def test_a_final_step_is_repeated_only_when_it_is_out_of_sight():
+    plan = addition(ZONES[:1] * 40)
+    final = Step(action="erase", says="erase all", effect=Effect.DESTROY)
+    async with opened() as stage:
+        await stage.app.push_screen(ConfirmWindow(replace(plan, steps=(final, *plan.steps))))
+        await stage.sees("Erase all. This cannot be undone", "pgdn")
+        await stage.settle()
+        assert "Step 1" not in stage.text
+        await stage.press("pagedown")
+        await stage.sees("Step 1 cannot be undone")
+
+
+async def test_the_command_of_a_plan_has_the_typed_reason():
+    check = Precondition(what="it is healthy", holds=False, waiver="--allow-degraded")
+    async with opened(size=(120, 40)) as stage:
+        window = ConfirmWindow(replace(addition(ZONES[:1]), preconditions=(check,)), command="hsmctl hsm add")
+        await stage.app.push_screen(window)
+        await stage.settle()
+        window.query("Collapsible").last().collapsed = False
+        await stage.press("o", "k")
+        await stage.sees("hsmctl hsm add --allow-degraded ok")
+
+
+def test_the_command_line_saves_the_settings_of_the_form(tmp_path):
+    (tmp_path / "config.toml").write_text('[context.prod]\nclients = [{ name = "app1", host = "app1" }]\n')
+    values = {"name": ["a.b"], HOSTS: ["app1"], "host": ["app2"], "ssh": ["me@b"], "sudo": ["yes"], CA_FILE: ["ca.pem"]}
+    setting, command = shell_line(form(("cluster", "up")), values, ("-c", "prod")).split(" && ")
+    assert command == "hsmctl -c prod cluster up a.b"
+    assert hsmctl(World(), *shlex.split(setting)[1:], folder=tmp_path).code == 0
+    context = read(tmp_path / "config.toml")["prod"]
+    assert context.clients[1].user == "me"
+    assert context.cluster["a.b"].clients == ("app1", "app2")
+    assert context.cluster["a.b"].customer_ca.name == "ca.pem"
