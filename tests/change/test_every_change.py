@@ -80,6 +80,7 @@ OTHER_READERS = (
     # They hand the records to a function that is tried here.
     "screens/views/log.py",
     "screens/views/backups.py",
+    "hsmctl/cluster/parked.py",
     # No scene comes to them. They read no inputs of steps.
     "hsmctl/password/rotation.py: operations =",
     "hsmctl/password/rotation.py: for operation in",
