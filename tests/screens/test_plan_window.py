@@ -52,7 +52,8 @@ async def test_cost_warnings_and_irreversible_steps_are_in_sight_once() -> None:
             assert numbers[:3] == [1, 2, 3][: len(plan.steps)]
             stage.app.screen.action_page(9)
             await stage.pilot.pause()
-            assert [stage.text.count(text) for text in (final, "+1.60 USD")] == [1, 1]
+            await stage.sees_line("cannot be undone", "hsm-")
+            assert [stage.text.count(text) for text in ("cannot be undone", "+1.60 USD")] == [1, 1]
             await stage.app.pop_screen()
 
 
@@ -134,7 +135,7 @@ async def test_a_plan_is_checked_again_with_a_key(tmp_path: Path) -> None:
         await stage.sees("cannot be waived", " f  Release")
         connection.use(ClusterHolds).release(CLUSTER, "they agree")
         await stage.pilot.press("r")
-        await stage.sees("Checked again: all checks passed", "to confirm")
+        await stage.sees("Checked again: no check failed", "to confirm")
 
 
 async def test_a_plan_is_not_applied_after_the_ten_minutes_have_ended(tmp_path: Path) -> None:
