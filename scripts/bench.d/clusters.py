@@ -31,13 +31,14 @@ def add_clusters(lab: ScratchLab) -> None:
         run([HSMCTL, *line.split()], lab.env)
 
 
-def delay_hosts(ssh_config: Path) -> None:
+def delay_hosts(home: Path) -> None:
     """Put a relay before each host."""
-    known_hosts = ssh_config.with_name("known_hosts")
+    ssh_config = home / "client" / "ssh_config"
     for port in set(re.findall(r"Port (\d+)", ssh_config.read_text())):
         relay = Relay(int(port), ROUND_TRIP / 2)
         ssh_config.write_text(ssh_config.read_text().replace(f"Port {port}\n", f"Port {relay.port}\n"))
-        known_hosts.write_text(known_hosts.read_text().replace(f":{port} ", f":{relay.port} "))
+        for known_hosts in home.rglob("known_hosts"):
+            known_hosts.write_text(known_hosts.read_text().replace(f":{port} ", f":{relay.port} "))
 
 
 def main(rounds: int = 3) -> None:
@@ -57,7 +58,7 @@ def main(rounds: int = 3) -> None:
         narrow_env = lab.env | {"HSMCTL_CONFIG": str(one_cluster)}
         run([HSMCTL, "config", "set", "clusters", first_id], narrow_env)
         add_clusters(lab)
-        delay_hosts(lab.home / "client" / "ssh_config")
+        delay_hosts(lab.home)
         lab.output("lab", "fault", "inject", "cloud-slow", "--seconds", str(ROUND_TRIP))
         pairs = [(run(CHECK, narrow_env), run(CHECK, lab.env)) for _ in range(rounds)]
     ratio = statistics.median(four.seconds / one.seconds for one, four in pairs)

@@ -152,3 +152,13 @@ async def test_a_plan_is_not_applied_after_the_ten_minutes_have_ended(tmp_path: 
         await stage.settle()
         assert world.journal.written == []
         assert len(world.plane.held[CLUSTER].hsms) == len(HSMS)
+
+
+async def test_a_check_that_was_made_in_part_does_not_count_as_passed() -> None:
+    checks = (
+        Precondition(what="it is well", holds=True),
+        Precondition(what="no key is lost", holds=True, unknown=True),
+    )
+    async with opened() as stage:
+        await stage.app.push_screen(ConfirmWindow(_plan(CREATE, preconditions=checks)))
+        await stage.sees("✓ 1 of 2 checks passed", "? 1 check made only in part")

@@ -125,6 +125,11 @@ def job_of(*words, **environ):
     return job["metadata"]["name"], pod["containers"][0]["args"]
 
 
+def test_a_job_without_a_cluster_checks_all():
+    _, arguments = job_of()
+    assert arguments[-1] == "--all-clusters"
+
+
 def test_the_claim_names_its_storage_class_or_says_that_it_needs_a_default():
     assert "--storage-class" in hsmctl(World(), "metrics", "cronjob").out
     _, claim, _ = yaml.safe_load_all(hsmctl(World(), "metrics", "cronjob", "--storage-class", "123").out)
