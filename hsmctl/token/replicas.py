@@ -131,7 +131,7 @@ def no_token_error(context: Context, cluster_id: str | None, missing: MissingSet
     reasons.append(missing.why)
     if not cluster_id:
         fix = missing.fix
-        if not context.name or not (names_aws(context) or context.clients):
+        if not (names_aws(context) or context.clients):
             fix += "; or use a SoftHSM token of your own: " + _add_softhsm_command(context)
         return UsageError("cannot read keys", joined("; ", reasons), fix)
     kind = Unreachable if context.tokens else UsageError

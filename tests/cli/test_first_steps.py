@@ -36,3 +36,10 @@ def test_the_next_setting_is_named(context, lines, advice) -> None:
         assert advice in ran.err, line
         assert "module" not in ran.err
         assert ran.code == CODES[line], ran.out
+
+
+@pytest.mark.parametrize("name", ["", "mine"])
+def test_key_list_offers_softhsm_and_allows_changes_only_in_a_new_context(name) -> None:
+    hint = hsmctl(World(), "key", "list", context=Context(name=name)).err
+    assert "hsmctl config set tokens.softhsm.module /" in hint
+    assert ("read_only false" in hint) is (not name)

@@ -261,4 +261,4 @@ def test_deleting_a_shared_key_names_the_users_who_lose_it(world, tmp_path):
 def test_a_client_host_is_no_token(world, tmp_path):
     ran = run(world, tmp_path, "key list --on app1")
     assert ran.code == ExitCode.CONFLICT
-    assert "put it first among the clients" in ran.err
+    assert "use --client app1" in ran.err

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -78,14 +78,12 @@ class ConsoleChooser:
 
     def serving_host(self, cluster_id: str) -> str:
         """Name a host as `speaker` does, for work that must go on if no host reaches the cluster's HSMs."""
-        skipped: list[SkippedHost] = []
         try:
-            with self.open(cluster_id, skipped=skipped) as console:
-                return console.host
+            return self.speaker(cluster_id)
         except Unreachable:
-            for host in skipped:
-                if host.is_cut_off:
-                    return host.name
+            for host in self.host_names(cluster_id):
+                with suppress(Unreachable, Conflict), self.open(cluster_id, host):
+                    return host
             raise
 
 

@@ -640,7 +640,7 @@ def _replicate(
 
     def plan_through_host() -> Plan:
         source, clone = (_cluster_of(session, name) for name in ends)
-        host = client or connection.console.speaker(clone)
+        host = client or connection.console.serving_host(clone)
         route = Replication(
             source=source, clone=clone, host=host, admin=check_name(admin), crypto_user=crypto_user or None
         )
