@@ -62,6 +62,9 @@ def prepare_cluster(cluster_id: str) -> None:
     backup = data("backup list", "[0].backup_id")
     for name in admins:
         shell(f"openssl genrsa -out {name}.pem 2048 && chmod 600 {name}.pem")
+    app_password = Path("app.password").absolute()
+    app_password.touch(0o600)
+    app_password.write_text(PASSWORD)
     for line in (
         f"cluster tag {cluster_id} owner=security environment=production",
         f"backup retain {backup}",
@@ -70,6 +73,7 @@ def prepare_cluster(cluster_id: str) -> None:
         "kms store connect",
         "kms key create --alias invoices",
         "user create app --role crypto-user",
+        f"config set passwords.app file:{app_password}",
         *(f"user create {name} --role admin" for name in admins[:2]),
         *(f"user mfa enrol {name} --key {name}.pem" for name in admins),
         *(f"quorum register {name} --key {name}.pem --admin-key {name}.pem" for name in admins),
