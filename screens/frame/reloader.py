@@ -76,8 +76,9 @@ class Reloader:
             self._screen.hsmctl_app.look()
 
     def _alarms(self) -> set[Hashable]:
-        """Return the critical problems with the screen's subject; rows from before them may have a wrong tick."""
-        return {problem.identity for problem in self._screen.subject_problems() if problem.mark is Mark.BAD}
+        """Return the failures and findings of the screen's subject; rows from before them may have a wrong tick."""
+        problems = self._screen.subject_problems()
+        return {problem.identity for problem in problems if problem.details or problem.mark is Mark.BAD}
 
     def _problems(self) -> set[Hashable]:
         """The problems that lead to this screen. With another sentence, one has another cause or extent."""

@@ -106,6 +106,14 @@ async def test_a_difference_that_keys_lists_reaches_the_header(fault, sign, tmp_
         assert f"✓ {KEY}" not in stage.text
 
 
+async def test_keys_finds_the_key_of_a_gap_that_is_still_new(tmp_path):
+    async with after_a_pass(tmp_path, "key") as (stage, world):
+        FAULTS["key-missing"](world)
+        FAULTS["replication-slow"](world)
+        stage.app.look(afresh=True)
+        await stage.sees(f"× {KEY}", "× 1 problem")
+
+
 async def test_a_tab_that_failed_reads_again_when_it_is_opened(tmp_path):
     async with after_a_pass(tmp_path) as (stage, world):
         world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer", "")

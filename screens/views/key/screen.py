@@ -58,7 +58,7 @@ from hsmctl.key.rules.key_conditions import (
     unreported_attributes,
 )
 from hsmctl.status.rules.problem import Problem
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceLevel
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import exact_uris, pair_uri
@@ -286,7 +286,7 @@ class KeyScreen(ClusterOrTokenScreen):
         self._gaps_at_report: set[Hashable] = set()
         self._reports: CliListing | HsmctlError | None = None
         self._reported_in: int | None = None
-        """The epoch in which cloudhsm-cli was asked. It is slow, so only a change, an alarm or `r` asks it again."""
+        """The epoch in which cloudhsm-cli was asked. It is slow, so only a change, a gap or `r` asks it again."""
         self.keys_table: Table[KeyRow] = Table(_COLUMNS, _row_id, id="keys")
         self.keys_table.lists_targets = True
         self.keys_table.rows.properties = RowProperties(PROPERTIES, _meeting)
@@ -357,9 +357,8 @@ class KeyScreen(ClusterOrTokenScreen):
             self._join()
 
     def _gaps(self) -> set[Hashable]:
-        """Return the alarms that name no key, such as differing counts. Only a later listing can show which it is."""
-        alarms = (problem for problem in self.subject_problems() if problem.mark is Mark.BAD)
-        return {problem.identity for problem in alarms if problem.details and not problem.details.references}
+        """Return the problems with the key counts. Only a later listing can show which key they are about."""
+        return {problem.identity for problem in self.subject_problems() if problem.about == KEY_METRIC}
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the marked rows, and the rows by kind."""
