@@ -43,9 +43,9 @@ from hsmctl.base.errors import HsmctlError, LoginBlocked, PinRefused, Unreachabl
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import counted
+from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
 from hsmctl.change.rules.plan_summary import summarized
-from hsmctl.change.saving import SAVE_SETTINGS
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.base_app import BaseApp
@@ -362,7 +362,7 @@ class ConfirmWindow(Window[Plan | None]):
         self.set_focus(candidates[0], scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
         for name in ("scroll_y", "virtual_size"):
-            self.watch(self._frame, name, lambda: self.call_after_refresh(self._pin_hidden_steps), init=False)
+            self.watch(self._frame, name, self._check_sight_soon, init=False)
 
     async def _show_anew(self, focus: str = "") -> None:
         """Show the plan that is chosen now, with what was typed."""
@@ -401,6 +401,9 @@ class ConfirmWindow(Window[Plan | None]):
         elif self._frame.outer_size.height < self.size.height:  # it scrolled only while the size was changing
             self._frame.remove_class("-long", "-pinned")
         self._name_keys()
+        self._check_sight_soon()
+
+    def _check_sight_soon(self) -> None:
         self.call_after_refresh(self._pin_hidden_steps)
 
     def _pin_hidden_steps(self) -> None:

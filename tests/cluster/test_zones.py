@@ -6,9 +6,10 @@ import pytest
 from botocore.exceptions import ClientError
 from support.cluster.safety_check_data import FakeGrounds
 from support.command_run import hsmctl
+from support.initialization.empty_region import UP, EmptyRegion
 from support.world import CLUSTER, ZONES, FakePlane, World, three_hsms
 
-from hsmctl.aws.errors import translated
+from hsmctl.aws.errors import CloudHsmRefusal, translated
 from hsmctl.base.errors import ExitCode
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 
@@ -126,3 +127,20 @@ def test_if_every_zone_refuses_they_take_turns(region):
     region.plane.refused_zones = ZONES
     for zone in (*ZONES, FIRST, LACKING):
         assert f"refused in {zone}" in region.run("hsm add").err
+
+
+@pytest.mark.parametrize("lacking", ZONES)
+def test_cluster_up_is_finished_in_the_other_zones(tmp_path, lacking):
+    region = EmptyRegion(tmp_path)
+    create_hsm = region.plane.create_hsm
+
+    def refusing(cluster_id, zone, address=None):
+        if zone == lacking:
+            raise CloudHsmRefusal("cloudhsm:CreateHsm refused", "invalid request")
+        return create_hsm(cluster_id, zone, address)
+
+    region.plane.create_hsm = refusing
+    assert f"refused in {lacking}" in region.run(*UP).err
+    assert region.run(*UP).code == ExitCode.OK
+    (cluster,) = region.plane.held.values()
+    assert len(cluster.active_hsms) == 3
