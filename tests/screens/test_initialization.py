@@ -13,7 +13,7 @@ from hsmctl.screens.state.known_facts import KnownFacts
 from hsmctl.screens.views.initialization.steps import count_line
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.screens.stage import Stage, opened, staged
-from support.world import CLUSTER, NOW, World, customer_ca, lab_context, three_hsms
+from support.world import CLUSTER, NOW, World, aws_context, customer_ca, lab_context, three_hsms
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates, ClusterState
@@ -229,6 +229,6 @@ def test_an_activated_cluster_is_not_judged_by_the_backups_from_before() -> None
     before = Facts(cluster=replace(three_hsms(), state=ClusterState.UNINITIALIZED), at=NOW, backups=Ok(()))
     known = KnownFacts()
     known.take([cluster_status(before)], {})
-    fleet = known.judge(FleetState(account="", region="", clusters=(three_hsms(),)), NOW)
+    fleet = known.judge(FleetState(account="", region="", clusters=(three_hsms(),)), aws_context(), NOW)
     assert fleet.problems[CLUSTER] == ()
     assert CLUSTER not in fleet.statuses
