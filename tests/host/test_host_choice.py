@@ -10,14 +10,19 @@ import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import MemoryConsoles
 from support.screens.stage import opened
-from support.world import CLUSTER, FakeClock, World, aws_context
+from support.world import CLUSTER, FakeClock, World, aws_context, three_hsms
 
 from hsmctl.base.errors import Denied, ExitCode, PinRefused, Unreachable
+from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.host.host_choice import HostChoice, HostSearch
 from hsmctl.host.rules.user import Role
 from hsmctl.host.skip_notices import SkipNotices
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.status.rules.facts import ClientReach, Facts
+from hsmctl.status.rules.problem import Cause
+from hsmctl.status.rules.status import cluster_status
 from hsmctl.token.login import Login
 from hsmctl.token.rules.library_setup import NotInitialized
 
@@ -91,6 +96,15 @@ def test_what_client_check_has_found_is_not_stored_twice(world):
     run(world, "client check app1")
     run(world, "user list")
     assert CUT_OFF not in run(world, "status --no-reach -o json").out
+
+
+def test_a_blocked_path_is_the_only_problem_of_its_host(world):
+    run(world, "user list")
+    now = world.clock.now()
+    memory = recall_if_readable(world.history, CLUSTER, now)
+    reach = ClientReach(verdicts={"app1": "blocked"})
+    facts = Facts(cluster=three_hsms(), at=now, clients=frozenset(HOSTS), memory=Ok(memory), reach=Ok(reach))
+    assert [problem.cause for problem in cluster_status(facts).problems if problem.client] == [Cause.PATH]
 
 
 def test_a_stopped_host_is_named_and_raises_no_alarm(world):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib import import_module
@@ -89,7 +89,7 @@ def unset(session: Session, keys: tuple[str, ...]) -> int:
 
 @contextmanager
 def _editing(
-    session: Session, keys: Iterable[str], *, may_create: bool = False, create: bool = False
+    session: Session, keys: Collection[str], *, may_create: bool = False, create: bool = False
 ) -> Iterator[tuple[ConfigFile, str]]:
     """The file and the name of the chosen context, which is not loaded, so that a wrong setting can be corrected."""
     from hsmctl.base.settings.editor import context_name_for, editing
@@ -105,7 +105,8 @@ def _editing(
             if may_create and not file.context_names:
                 context = context or context_name_for(session.flags.profile)
                 file.add_first_context(context, session.flags)
-                file.warnings.append(f"created the read-only context {context}, which is the default")
+                kind = "context" if "read_only" in keys else "read-only context"
+                file.warnings.append(f"created the {kind} {context}, which is the default")
             elif not context:
                 raise UsageError(
                     "no context selected", "settings belong to a context", "choose one with --context NAME"

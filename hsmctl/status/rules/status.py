@@ -16,7 +16,7 @@ from typing import TypeVar
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
-from hsmctl.state.rules.observation import Memory, Method, Topic
+from hsmctl.state.rules.observation import Memory, Method, Topic, cut_off_id
 from hsmctl.status.rules.causes import with_parts
 from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach, of_skipped_hosts
 from hsmctl.status.rules.cluster_findings import (
@@ -145,6 +145,8 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     # A client that misses HSMs is a symptom if one of these says why.
     troubled_clients = {path.client for path in paths if path.severity is StatusSeverity.CRITICAL}
     troubled_clients |= {problem.client for problem in clients}
+    explained_ids = {cut_off_id(path.client) for path in paths if path.severity is StatusSeverity.CRITICAL}
+    stored = [problem for problem in stored if problem.part not in explained_ids]
 
     parking = facts.parking
     if parking:
