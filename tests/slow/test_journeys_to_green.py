@@ -110,6 +110,7 @@ def _follow(terminal, until):
     screens = []
     while not re.search(until, screen := terminal.text):
         assert time.monotonic() < deadline, screen
+        assert "Resume the operation" not in screen, screen  # its message says why a step has failed
         screens.append(screen)
         if not _WINDOW.search(screen):
             terminal.press("f")
