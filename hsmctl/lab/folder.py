@@ -260,7 +260,7 @@ def keep_new_files_private() -> None:
 def write_private(path: Path, data: bytes) -> None:
     """Write a file atomically, readable only by its owner; creates a missing folder."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    temporary = path.with_name(f".{path.name}.new")
+    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}.new")  # others may write it at the same time
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _MODE)
     with os.fdopen(descriptor, "wb") as stream:
         stream.write(data)
