@@ -10,12 +10,13 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Generic, TypeVar
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import Conflict, HsmctlError, TimedOut, Unreachable
+from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, Unreachable
 from hsmctl.host.rules.serving import SkippedHost
-from hsmctl.host.rules.skipped_hosts import skipped_host
+from hsmctl.host.rules.skipped_hosts import Overtaken, skipped_host
 from hsmctl.host.skip_notices import SkipNotices
 
 T = TypeVar("T")
@@ -23,7 +24,7 @@ HEAD_START_SECONDS = 6.0
 """How long a host may be silent before the next is tried beside it. A slow host is never given up for a worse one."""
 _COSTLY_SECONDS = 2.0
 _POSTPONED_SECONDS = 30.0
-"""How long a host whose failure was costly is tried last: one command opens several sessions."""
+"""How long a host whose failure was slow or a refusal is tried last: one command opens several sessions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,6 +50,8 @@ class _Attempt(Generic[T]):
     program: T | None = None
     error: BaseException | None = None
     decided: threading.Event = field(default_factory=threading.Event)
+    report_late_error: Callable[[HsmctlError], None] | None = None
+    """Set if another host was chosen before this one had ended."""
 
     def run(self, search: HostSearch[T], news: queue.SimpleQueue[_Attempt[T] | None]) -> None:
         """Report progress as None and the end as itself; then close whatever the search has not taken over."""
@@ -62,6 +65,9 @@ class _Attempt(Generic[T]):
                 self.error = error
             news.put(self)
             self.decided.wait()
+            is_exiting = not threading.main_thread().is_alive()  # hsmctl itself then closes the connection
+            if self.report_late_error and self.serves and isinstance(self.error, HsmctlError) and not is_exiting:
+                self.report_late_error(self.error)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,8 +79,8 @@ class _Failure:
     seconds: float
 
     @property
-    def ends_search(self) -> bool:
-        """Whether the operator must look first, as after a changed host key or a refused SSH login."""
+    def is_refusal(self) -> bool:
+        """Whether another try cannot help, as after a changed host key or a refused SSH login."""
         return not self.serves and not isinstance(self.error, Unreachable | Conflict)
 
 
@@ -133,10 +139,14 @@ class HostChoice:
         }
 
     def _record_failure(self, cluster_id: str, host: SkippedHost, failure: _Failure, used_host: str) -> None:
-        if failure.seconds >= _COSTLY_SECONDS:
+        if failure.seconds >= _COSTLY_SECONDS or failure.is_refusal:
             self._postponed[cluster_id, host.name] = (self._clock.monotonic() + _POSTPONED_SECONDS, failure)
         if host.is_cut_off:
             self._remember(cluster_id, host.name, f"client {host.says}; {used_host} was used instead")
+
+    def _record_late_error(self, cluster_id: str, name: str, used_host: str, error: HsmctlError) -> None:
+        if host := skipped_host(name, cluster_id, error, serves=True, has_other_hosts=True):
+            self._record_failure(cluster_id, host, _Failure(error, serves=True, seconds=_COSTLY_SECONDS), used_host)
 
     def _try_in_turn(
         self, search: HostSearch[T], waiting_hosts: list[str], stack: ExitStack, failures: dict[str, _Failure]
@@ -153,7 +163,7 @@ class HostChoice:
                 try:
                     ended = news.get(timeout=self._head_start if waiting_hosts else None)
                 except queue.Empty:
-                    silence = TimedOut(f"no answer within {self._head_start:.0f} s")
+                    silence = Overtaken(f"no answer within {self._head_start:.0f} s")
                     failures[running[-1].host] = _Failure(silence, running[-1].serves, _COSTLY_SECONDS)
                     continue
                 if ended is None:
@@ -161,12 +171,14 @@ class HostChoice:
                 running.remove(ended)
                 if ended.program is not None:
                     stack.enter_context(ended.resources.pop_all())
+                    for overtaken in running:
+                        overtaken.report_late_error = partial(
+                            self._record_late_error, search.cluster_id, overtaken.host, ended.host
+                        )
                     return ended.host, ended.program
-                if not isinstance(ended.error, HsmctlError):
+                if not isinstance(ended.error, HsmctlError) or isinstance(ended.error, Interrupted):
                     raise ended.error or AssertionError("an attempt ends with a program or an error")
                 failures[ended.host] = _Failure(ended.error, ended.serves, self._clock.monotonic() - ended.began)
-                if failures[ended.host].ends_search:
-                    waiting_hosts.clear()
         return None
 
 
@@ -206,6 +218,6 @@ def _final_error(search: HostSearch[T], failures: Mapping[str, _Failure]) -> Hsm
         reasons = "; ".join(f"{host}: {failure.error.why or failure.error}" for host, failure in failures.items())
         return type(error)(f"no client host connects to {search.cluster_id}", reasons, error.hint)
     for failure in failures.values():
-        if failure.ends_search:
+        if failure.is_refusal:
             return failure.error
     return search.none_serves({host: failure.error for host, failure in failures.items()})

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, contextmanager
 
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Step
+from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Connection, Service
 from hsmctl.key.rules.change_steps import TokenInputs
@@ -26,7 +26,11 @@ def step_seconds(connection: Connection) -> float:
 
 def token_uses(step: Step, _: StepResults) -> Uses:
     """The tokens of a step, whose entries in the context must stay the same: clones have the same serial number."""
-    return Uses(tokens=tuple(step.inputs.get(end, "") for end in ("on", "from", "to")))
+    return Uses(tokens=tuple(step.inputs.get(end, "") for end in ("on", "from", "to")), clients=(_named_host(step),))
+
+
+def _named_host(step: Step) -> str:
+    return step.inputs.get("on_client", "")
 
 
 class PlannedTokens(Service):
@@ -36,13 +40,22 @@ class PlannedTokens(Service):
         """The inputs by which a step recognizes this token and its user."""
         user = self.connection.login(replica).user
         identity = exact_identity(replica, token)
-        return TokenInputs(name=replica.name, token=identity, user=user, chosen_user=replica.user or None).stored_as(
-            end
+        client = self.connection.named_hosts.get(replica.cluster_id)
+        inputs = TokenInputs(
+            name=replica.name, token=identity, user=user, chosen_user=replica.user or None, client=client
         )
+        return inputs.stored_as(end)
 
     def cli_inputs(self, replica: Replica) -> dict[str, str]:
         """The same for a cluster without a token."""
-        return TokenInputs(name=replica.name, token=CLI_ADDRESS, user=replica.user).stored_as("on")
+        client = self.connection.named_hosts.get(replica.cluster_id)
+        return TokenInputs(name=replica.name, token=CLI_ADDRESS, user=replica.user, client=client).stored_as("on")
+
+    def use_planned_host(self, plan: Plan) -> None:
+        """Send the rest of this command through the client host that was named when the plan was made."""
+        for step in plan.steps:
+            if plan.cluster_id and (client := _named_host(step)):
+                self.connection.named_hosts[plan.cluster_id] = client
 
     def title(self, text: str, replica: Replica) -> str:
         """The title of a plan, which names a crypto user that was chosen instead of the cluster's own."""

@@ -12,7 +12,7 @@ from support.host.memory_clients import MemoryConsoles
 from support.screens.stage import opened
 from support.world import CLUSTER, FakeClock, World, aws_context, three_hsms
 
-from hsmctl.base.errors import Denied, ExitCode, PinRefused, Unreachable
+from hsmctl.base.errors import Denied, ExitCode, Interrupted, PinRefused, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
@@ -124,10 +124,29 @@ def test_a_restore_test_gets_a_host_although_the_cluster_is_down(world):
     assert world.hsmctl().console.serving_host(CLUSTER) == "app1"
 
 
-def test_an_untrusted_host_key_ends_the_search(world):
+def test_a_host_with_an_untrusted_key_is_skipped_and_named(world):
     world.consoles.cluster.down["app1"] = Denied("app1", "the host key has changed")
+    ran = run(world, "user list")
+    assert ran.code == ExitCode.OK
+    assert "used app2, because app1 could not be asked (app1: the host key has changed)" in ran.err
+
+
+def test_a_refusal_is_the_error_if_no_other_host_answers(world):
+    world.consoles.cluster.down = {"app1": Denied("app1", "login refused"), "app2": Unreachable("app2", "no answer")}
     assert run(world, "user list").code == ExitCode.DENIED
-    assert "app2" not in world.consoles.opened
+
+
+def test_a_refused_ssh_login_is_not_repeated_for_each_session(world):
+    world.consoles.cluster.down["app1"] = Denied("app1", "login refused")
+    console = world.hsmctl().console
+    console.speaker(CLUSTER)
+    console.speaker(CLUSTER)
+    assert world.consoles.opened.count("app1") == 1
+
+
+def test_ctrl_c_at_a_prompt_ends_the_search(world):
+    world.consoles.cluster.down["app1"] = Interrupted("interrupted")
+    assert run(world, "user list").code == ExitCode.INTERRUPTED
 
 
 def test_a_refused_password_goes_to_no_other_host(world):
@@ -151,25 +170,34 @@ def test_a_costly_host_is_tried_again_only_after_a_while(world):
     assert console.speaker(CLUSTER) == "app1"
 
 
-def choose(prepare):
-    choice = HostChoice(FakeClock(), SkipNotices(), lambda *_: None, head_start=0.01)
+def choose(prepare, remember=lambda *_: None):
+    choice = HostChoice(FakeClock(), SkipNotices(), remember, head_start=0.01)
     search = HostSearch(cluster_id=CLUSTER, hosts=HOSTS, prepare=prepare, none_serves=lambda errors: errors["app2"])
     return choice.start(search, ExitStack())
 
 
-def test_a_host_that_hangs_is_overtaken_and_closed_later():
+@pytest.mark.parametrize(("fails", "cut_off"), [(False, []), (True, ["app1"])])
+def test_an_overtaken_host_is_closed_later_and_is_a_problem_only_if_it_fails(fails, cut_off):
     released = threading.Event()
     closed = threading.Event()
+    remembered = []
+
+    def connect_slowly():
+        released.wait()
+        if fails:
+            raise Unreachable("cloudhsm-cli", "HSM is disconnected")
+        return "app1"
 
     def prepare(host, resources):
         if host == "app1":
             resources.callback(closed.set)
-            return released.wait
+            return connect_slowly
         return lambda: host
 
-    assert choose(prepare) == "app2"
+    assert choose(prepare, lambda _, host, __: remembered.append(host)) == "app2"
     released.set()
     assert closed.wait(60)
+    assert remembered == cut_off
 
 
 def test_a_slow_host_is_used_if_the_next_one_fails():

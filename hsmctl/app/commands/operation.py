@@ -23,6 +23,7 @@ from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import LONG, Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.rules.takeover import risk_after
+from hsmctl.key.planned_tokens import PlannedTokens
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,6 +110,7 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     begin(session, options)
     connection = session.connection
     found = connection.operations.open_one(operation)
+    connection.use(PlannedTokens).use_planned_host(found.plan)
     playbook = playbook_of(connection, found.plan.noun)
     session.out.risk = playbook.risk(found)
     found = playbook.resumable(found)

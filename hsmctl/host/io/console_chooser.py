@@ -9,7 +9,7 @@ from functools import partial
 
 from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.host.host_choice import HostChoice, HostSearch
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
@@ -40,7 +40,7 @@ class ConsoleChooser:
             NotServed: the hosts that answered are not configured for the cluster.
             Conflict: the context has no client host, or the host has no cloudhsm-cli.
             Unreachable: no host answered or reached the HSMs, or it trusts another CA.
-            Denied: a host key or a login was refused. Then no other host is tried.
+            Denied: a host key or an SSH login was refused, and no other host serves the cluster.
         """
         names = (host,) if host else self.host_names(cluster_id)
         if not names:
@@ -82,7 +82,7 @@ class ConsoleChooser:
             return self.speaker(cluster_id)
         except Unreachable:
             for host in self.host_names(cluster_id):
-                with suppress(Unreachable, Conflict), self.open(cluster_id, host):
+                with suppress(Unreachable, Conflict, Denied), self.open(cluster_id, host):
                     return host
             raise
 

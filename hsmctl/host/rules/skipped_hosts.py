@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from hsmctl.base.command import Command
-from hsmctl.base.errors import DeviceError, HsmctlError, Unreachable
+from hsmctl.base.errors import Denied, DeviceError, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.host.rules.client_check import DamagedConfiguration
 from hsmctl.host.rules.serving import NotServing, SkippedHost, configure_command
 from hsmctl.token.rules.agent_host import Unprepared
+
+
+class Overtaken(TimedOut):
+    """A host was still silent when another had connected. It may only be slow."""
 
 
 def skipped_host(
@@ -23,11 +27,15 @@ def skipped_host(
         is_broken = verdict.is_stranded or verdict.is_unconfigured
         says = f"{name} {verdict.why}"
         return SkippedHost(name=name, says=says, is_stranded=verdict.is_stranded, is_broken=is_broken, fix=fix)
+    if isinstance(error, Overtaken):
+        return SkippedHost(name=name, says=f"{name} gave {error}", is_broken=True, fix=fix)
     is_unprepared = isinstance(error, Unprepared)
     if serves and isinstance(error, Unreachable | DeviceError) and not is_unprepared:
         says = f"{name} did not connect to the HSMs ({error.why or error})"
         return SkippedHost(name=name, says=says, is_broken=True, is_cut_off=True, fix=fix)
-    is_broken = (serves or isinstance(error, Unreachable | DamagedConfiguration)) and not is_unprepared
+    is_broken = (
+        serves or isinstance(error, Unreachable | Denied | UsageError | DamagedConfiguration)
+    ) and not is_unprepared
     return SkippedHost(
         name=name, says=f"{name} could not be asked ({error})", is_broken=is_broken, fix=error.hint or fix
     )

@@ -76,6 +76,8 @@ class TokenInputs(Inputs):
     user: str | None = None
     chosen_user: str | None = None
     """The crypto user, if the command named one instead of the context's."""
+    client: str | None = None
+    """The only client host that may be used, if the command named one."""
 
     def stored_as(self, end: str) -> dict[str, str]:
         """The inputs of a step."""
@@ -88,7 +90,9 @@ class TokenInputs(Inputs):
     @classmethod
     def at(cls, stored: Mapping[str, str], end: str = "on") -> Self:
         """The token at one end of a step."""
-        names = {end: "name"} | {f"{end}_{field}": field for field in ("cluster", "token", "user", "chosen_user")}
+        names = {end: "name"} | {
+            f"{end}_{field}": field for field in ("cluster", "token", "user", "chosen_user", "client")
+        }
         return cls.of({field: stored[name] for name, field in names.items() if name in stored})
 
 
