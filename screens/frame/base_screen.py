@@ -258,7 +258,7 @@ class BaseScreen(DataScreen):
         problem = self.problem
         if action := fix_action(self.selected_fix):
             await open_fix(self, self.runner, action)
-        elif problem and (problem.mark is Mark.PENDING or problem.steps) and not problem.next_step.command:
+        elif problem and (problem.mark is Mark.PENDING or problem.remedy.steps) and not problem.next_step.command:
             self.notify(problem.next_step.says or "There is nothing to do but wait", markup=False)
         elif problem and screen_of_problem(problem) != self.noun:
             self.navigation.open_problem(problem)

@@ -70,8 +70,8 @@ class ProblemPanel(Panel):
         else:
             most_lines = 2
         _, explanation = split_title(problem.summary or problem.says, self.table.filling_width)
-        if problem.details and not (problem.repair and problem.repair.awaits_last_check):
-            for remark in (problem.details.effect, problem.details.caution):
+        if problem.sync_finding and not (problem.remedy.repair and problem.remedy.repair.awaits_last_check):
+            for remark in (problem.sync_finding.effect, problem.sync_finding.caution):
                 longer = f"{explanation} {remark}".strip()
                 if not explanation or len(wrap_text(longer, width - 3)) <= most_lines:
                     explanation = longer
@@ -112,9 +112,9 @@ def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: S
 
 
 def _succeeds(problem: Problem, earlier: Problem) -> bool:
-    if problem.repair and earlier.repair and problem.repair.title:
-        return problem.repair.title == earlier.repair.title or problem.hsms == earlier.hsms
-    is_its_cause = any(part.identity == earlier.identity for part in problem.parts)
+    if problem.remedy.repair and earlier.remedy.repair and problem.remedy.repair.title:
+        return problem.remedy.repair.title == earlier.remedy.repair.title or problem.hsms == earlier.hsms
+    is_its_cause = any(part.identity == earlier.identity for part in problem.consequences)
     return is_its_cause or (bool(problem.hsms) and (problem.topic, problem.hsms) == (earlier.topic, earlier.hsms))
 
 
@@ -123,7 +123,7 @@ def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
     from hsmctl.screens.frame.fix import fix_action
     from hsmctl.screens.widgets.repair_text import RUNNING
 
-    repair = problem.repair
+    repair = problem.remedy.repair
     line: Spans = (("   ", TextRole.PLAIN),)
     if repair and repair.progress:
         line += ((f"{capital(repair.progress)}  ", TextRole.MUTED),)
@@ -135,7 +135,7 @@ def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
     optional_keys = []
     if opens:
         optional_keys.append(keycap("enter", "All steps" if repair and repair.progress else "Details"))
-    if problem.details and not (repair and repair.is_done_by("sync check")):
+    if problem.sync_finding and not (repair and repair.is_done_by("sync check")):
         optional_keys.append(keycap("c", "Check again"))
     for key in optional_keys:
         if not width or sum(len(text) for text, _ in (*line, *key)) <= width:
@@ -162,7 +162,7 @@ def problem_columns(
         return (sign(problem.mark), (f" {words}", TextRole.STRONG))
 
     def since(problem: Problem) -> datetime | None:
-        return problem.details.since if problem.details else None
+        return problem.sync_finding.since if problem.sync_finding else None
 
     def began(problem: Problem) -> str:
         if moment := since(problem):
@@ -192,8 +192,8 @@ def problem_columns(
 def _whose(problem: Problem) -> str:
     if problem.cluster:
         return cluster_name(problem.cluster)
-    if problem.where:
-        return problem.where
+    if problem.location:
+        return problem.location
     if problem.hsms:  # outside a cluster, only tokens are compared
         return "tokens"
     return "operation" if problem.about else "AWS"

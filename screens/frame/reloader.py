@@ -78,7 +78,7 @@ class Reloader:
     def _alarms(self) -> set[Hashable]:
         """Return the failures and findings of the screen's subject; rows from before them may have a wrong tick."""
         problems = self._screen.subject_problems()
-        return {problem.identity for problem in problems if problem.details or problem.mark is Mark.BAD}
+        return {problem.identity for problem in problems if problem.sync_finding or problem.mark is Mark.BAD}
 
     def _problems(self) -> set[Hashable]:
         """The problems that lead to this screen. With another sentence, one has another cause or extent."""

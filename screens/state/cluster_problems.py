@@ -39,7 +39,7 @@ def problems_of(cluster: Cluster, fleet: FleetState) -> tuple[Problem, ...]:
 
 def causes_of(cluster: Cluster, fleet: FleetState) -> list[Problem]:
     """Return those that are listed and counted; the others are parts of them."""
-    return [problem for problem in problems_of(cluster, fleet) if problem.part_of is None]
+    return [problem for problem in problems_of(cluster, fleet) if problem.follows_from is None]
 
 
 def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Problem]:
@@ -124,5 +124,5 @@ def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:
     causes = (Cause.UNHEALTHY, Cause.NO_METRIC, Cause.PROBE_FAILED)
     parts += [problem.brief for problem in problems if problem.cause in causes]
     if comparison is None:
-        parts += [problem.says for problem in problems if problem.details][:1]
+        parts += [problem.says for problem in problems if problem.sync_finding][:1]
     return " · ".join(dict.fromkeys(parts))

@@ -109,14 +109,14 @@ def problem_word(worst: Problem) -> str:
     """Return the verdict that a problem causes."""
     if worst.severity is StatusSeverity.CRITICAL:
         return _FAILURES.get(screen_of(worst), "critical")
-    if worst.severity is StatusSeverity.PENDING and worst.repair and worst.repair.title:
+    if worst.severity is StatusSeverity.PENDING and worst.remedy.repair and worst.remedy.repair.title:
         return "repairing"
     return _WORDS.get(worst.severity, "warning")
 
 
 def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
     """Count what is wrong; the list below the banner names it."""
-    if all(problem.details and problem.cause is Cause.MISSING for problem in problems):
+    if all(problem.sync_finding and problem.cause is Cause.MISSING for problem in problems):
         verb = "is" if len(problems) == 1 else "are"
         return f"{counted(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
     names = list(dict.fromkeys(map(_named, problems)))
@@ -129,14 +129,14 @@ def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
     if not hsms:
         return "missing on some HSMs"
     where = f"{len(hsms)} of {counted(len(cluster.hsms), 'HSM')}"
-    if all(problem.details and problem.details.certainty is Certainty.CERTAIN for problem in problems):
+    if all(problem.sync_finding and problem.sync_finding.certainty is Certainty.CERTAIN for problem in problems):
         return f"missing on {where}"
     return f"missing, probably on {where}"
 
 
 def _named(problem: Problem) -> str:
     """Say in a few words what is wrong; `brief` alone is written for a column that names the subject."""
-    if problem.repair and problem.repair.awaits_last_check:
+    if problem.remedy.repair and problem.remedy.repair.awaits_last_check:
         return problem.brief
     if problem.cause in _NAMES:
         return _NAMES[problem.cause]
@@ -145,7 +145,7 @@ def _named(problem: Problem) -> str:
     is_critical = problem.severity is StatusSeverity.CRITICAL
     if problem.severity is StatusSeverity.UNKNOWN:
         return f"{subject or 'cluster'} not fully checked"
-    if screen == "backups" or (problem.details and not is_critical):
+    if screen == "backups" or (problem.sync_finding and not is_critical):
         return subject
     is_degraded_hsm = screen == "hsm" and problem.cause is Cause.STATE and is_critical
     if screen in ("sync", "user") or is_degraded_hsm or subject in problem.brief:

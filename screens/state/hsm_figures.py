@@ -60,13 +60,13 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
             behind = 0
         state = hsm.state.replace("_in_progress", "…").replace("_", " ")
         mark = marks[name]
-        blocked_paths = [problem for problem in problems if name in problem.cut_off_hsms]
+        blocked_paths = [problem for problem in problems if name in problem.path.cut_off_hsms]
         if hsm.state is HsmState.ACTIVE and own_problems:
             state = _problem_state(own_problems[0], behind)
         elif hsm.state is HsmState.ACTIVE and blocked_paths:
             state = _blocked_state(blocked_paths)
             # A client that reaches no HSM says nothing against this one.
-            if any(len(path.cut_off_hsms) < len(cluster.hsms) for path in blocked_paths):
+            if any(len(path.path.cut_off_hsms) < len(cluster.hsms) for path in blocked_paths):
                 mark = blocked_paths[0].mark
         elif hsm.state is HsmState.ACTIVE and mark in (Mark.UNREADABLE, Mark.UNPROVEN):
             state = "unknown"

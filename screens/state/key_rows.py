@@ -300,7 +300,7 @@ def key_rows(
     noun = "HSM" if compared_hsms else "token"
     sync_by_cells: dict[tuple[Cell, ...], KeySync] = {}  # most keys have the same cells
 
-    named = {name: problem for problem in problems if problem.details for name in problem.details.references}
+    named = {name: problem for problem in problems if problem.sync_finding for name in problem.sync_finding.references}
     is_listing_newer = bool(cli and cli.at and check.at and cli.at > check.at)
     was_just_listed = bool(evidence and evidence.keys is not None and check.at and now - check.at < SETTLED)
 

@@ -138,10 +138,10 @@ def _hsms_of_failed_check(check: SyncCheck) -> set[str]:
 
 def _was_missed(problem: Problem, check: SyncCheck) -> bool:
     """Return whether the status has just seen a difference that the check does not show."""
-    if problem.details is None or problem.at or problem.severity is not StatusSeverity.CRITICAL:
+    if problem.sync_finding is None or problem.as_of or problem.severity is not StatusSeverity.CRITICAL:
         return False
     if check.coverage:
-        return all(finding.identity != problem.details.identity for finding in check.coverage.problems)
+        return all(finding.identity != problem.sync_finding.identity for finding in check.coverage.problems)
     return problem.topic is StatusTopic.KEYS and not (check.judgement and check.judgement.problems)
 
 

@@ -22,7 +22,7 @@ _BY_TOPIC = {
 
 def screen_of(problem: Problem) -> str:
     """Return the name of the screen. That of operations shows only those of the first context."""
-    if problem.where:
+    if problem.location:
         return "cluster"
     if problem.topic is StatusTopic.HSM and problem.hsms:
         return "hsm"

@@ -115,11 +115,12 @@ class SessionGroup:
 
     def _token_problems(self) -> Iterable[Problem]:
         """Yield what comparisons of tokens have found. Where there are clusters, their checks name the same."""
+        open_sync = Fix(says="Open Sync with enter; delete no copy")
         for session in self.members:
             check = session.fleet.token_check
             if check and check.judgement and not session.fleet.clusters:
                 for problem in check.judgement.problems:  # their own advice is for the HSMs of a cluster
-                    yield replace(problem, fix=NO_FIX, suggestion=Fix(says="Open Sync with enter; delete no copy"))
+                    yield replace(problem, remedy=replace(problem.remedy, fix=NO_FIX, suggestion=open_sync))
 
     @property
     def uses_aws(self) -> bool:
@@ -189,7 +190,7 @@ class SessionGroup:
             for problem in session.fleet.unfinished:
                 if problem.error or problem.identity not in listed:
                     listed.add(problem.identity)
-                    yield replace(problem, where=where)
+                    yield replace(problem, location=where)
 
     def _unread(self) -> Iterable[Problem]:
         errors = [(context_name(session), session.fleet.unread_because) for session in self.members]

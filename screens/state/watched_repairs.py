@@ -30,7 +30,7 @@ class WatchedRepairs:
     def continue_list(self, problem: Problem) -> Problem:
         """Return the problem; a hold that is all that is left of a repair gets that repair's list."""
         if problem.cause is Cause.HELD and (repair := self._of_holds.get(problem.identity.cluster)):
-            return replace(problem, repair=repair)
+            return replace(problem, remedy=replace(problem.remedy, repair=repair))
         return problem
 
     def watch(self, status: ClusterStatus, now: datetime) -> None:
@@ -40,9 +40,9 @@ class WatchedRepairs:
         self._of_holds.pop(cluster_id, None)
         problems = [problem for problem in status.problems if problem.topic in (StatusTopic.KEYS, StatusTopic.HSM)]
         for problem in problems:
-            if problem.repair and problem.repair.title:
+            if problem.remedy.repair and problem.remedy.repair.title:
                 first_seen = watched.first_seen if watched and watched.about == problem.about else now
-                self._open[cluster_id] = _OpenRepair(problem.about, problem.repair, first_seen)
+                self._open[cluster_id] = _OpenRepair(problem.about, problem.remedy.repair, first_seen)
                 self.finished.pop(cluster_id, None)
                 return
         if any(problem.severity is StatusSeverity.CRITICAL for problem in problems):
@@ -50,7 +50,7 @@ class WatchedRepairs:
             return
         if watched is None or status.facts is None or any(problem.about == watched.about for problem in problems):
             return
-        hold = next((problem.repair for problem in status.problems if problem.cause is Cause.HELD), None)
+        hold = next((problem.remedy.repair for problem in status.problems if problem.cause is Cause.HELD), None)
         self._end(watched, status.facts.situation, hold, now)
 
     def _end(self, watched: _OpenRepair, situation: Situation, hold: Repair | None, now: datetime) -> None:

@@ -88,7 +88,7 @@ class AttentionScreen(OverallScreen):
         if problem is None:
             return []
         lines = problem_lines((problem,), room.width)
-        if not (problem.repair and problem.repair.progress):
+        if not (problem.remedy.repair and problem.remedy.repair.progress):
             lines += [(), problem_keys(problem, 0)]
         if problem.cluster and problem.hsms:
             lines += [(), *tile_lines(hsm_tiles(problem.cluster, self.fleet), room - (0, len(lines) + 1))]

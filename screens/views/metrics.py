@@ -143,7 +143,7 @@ def _condition(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
     findings = [
         (cluster_name(status.cluster), finding) for status in fleet.statuses.values() for finding in status.findings
     ]
-    findings += [(problem.where or "operation", problem) for problem in unfinished_beside_clusters(fleet)]
+    findings += [(problem.location or "operation", problem) for problem in unfinished_beside_clusters(fleet)]
     unread = fleet.clusters is None or any(cluster.cluster_id not in fleet.statuses for cluster in fleet.clusters)
     unknown = any(
         finding.topic in alert.topics and finding.severity is StatusSeverity.UNKNOWN for _, finding in findings

@@ -135,12 +135,12 @@ def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
     lines: list[Spans] = []
     for problem in problems:
         lines += note_lines(sign(problem.mark), problem.says, width)
-        if problem.details and problem.details.effect:
-            lines += wrap_spans((("   ", TextRole.PLAIN), (problem.details.effect, TextRole.MUTED)), width - 1)
-        for says in dict.fromkeys(part.says for part in problem.parts):
+        if problem.sync_finding and problem.sync_finding.effect:
+            lines += wrap_spans((("   ", TextRole.PLAIN), (problem.sync_finding.effect, TextRole.MUTED)), width - 1)
+        for says in dict.fromkeys(part.says for part in problem.consequences):
             lines += muted_lines(f"Also, {says}", width - 1, 3)
-        if problem.repair and problem.repair.progress:
-            lines += [(), *repair_lines(problem.repair, Size(width - 1, 0))]
+        if problem.remedy.repair and problem.remedy.repair.progress:
+            lines += [(), *repair_lines(problem.remedy.repair, Size(width - 1, 0))]
         else:
             lines += wrap_spans((("   next  ", TextRole.MUTED), (next_step_text(problem), TextRole.ACCENT)), width - 1)
     return lines

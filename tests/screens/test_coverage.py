@@ -74,7 +74,7 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
         assert stage.app.clipboard.startswith("hsmctl user repair app_user")
         await stage.press("down")
         await stage.sees(f"The key is probably missing on {HSMS[1]}", "inferred", "Do not delete or recreate")
-        assert [each.hsms for each in stage.app.sessions.problems if each.details] == [(), (HSMS[1],)]
+        assert [each.hsms for each in stage.app.sessions.problems if each.sync_finding] == [(), (HSMS[1],)]
 
 
 async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp_path: Path) -> None:

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from hsmctl.status.rules.causes import with_parts
-from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.causes import link_consequences
+from hsmctl.status.rules.problem import PathFault, Problem, StatusSeverity, StatusTopic
 
 BLOCKED = Problem(
     topic=StatusTopic.HSM,
@@ -14,15 +14,14 @@ BLOCKED = Problem(
     says="app1 is blocked",
     about="app1",
     client="app1",
-    cut_off_hsms=("hsm-a",),
-    blocked_by="acl-1",
+    path=PathFault(cut_off_hsms=("hsm-a",), blocked_by="acl-1"),
 )
 
 
 @pytest.mark.parametrize(
-    ("severity", "part_of"), [(StatusSeverity.WARNING, BLOCKED.identity), (StatusSeverity.CRITICAL, None)]
+    ("severity", "follows_from"), [(StatusSeverity.WARNING, BLOCKED.identity), (StatusSeverity.CRITICAL, None)]
 )
-def test_a_severe_problem_is_not_folded_under_a_milder_one(severity, part_of):
+def test_a_severe_problem_is_not_folded_under_a_milder_one(severity, follows_from):
     other = replace(BLOCKED, severity=severity, says="app2 is blocked", about="app2", client="app2")
-    _, judged = with_parts([BLOCKED, other], facts=None)
-    assert judged.part_of == part_of
+    _, judged = link_consequences([BLOCKED, other], facts=None)
+    assert judged.follows_from == follows_from

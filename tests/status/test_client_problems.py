@@ -74,8 +74,8 @@ def test_only_a_probe_that_got_as_far_clears_a_failure(answers, severities):
 def test_the_failures_of_a_client_are_one_problem_with_the_worst_sign():
     (problem,) = problems([*probed(PROXY), *probed(LOST, hsm=SECOND)])
     assert (problem.severity, problem.cause, problem.hsms) == ("critical", Cause.PROBE_FAILED, HSMS[:2])
-    assert str(problem.fix) == f"hsmctl net probe {CLUSTER} --client app1"
-    assert str(problems(probed(LOST, client=LOCAL))[0].fix) == f"hsmctl net probe {CLUSTER} --local"
+    assert str(problem.remedy.fix) == f"hsmctl net probe {CLUSTER} --client app1"
+    assert str(problems(probed(LOST, client=LOCAL))[0].remedy.fix) == f"hsmctl net probe {CLUSTER} --local"
     assert problems(probed(None))[0].hsms == (), "a silent host says nothing about an HSM"
 
 
@@ -114,7 +114,7 @@ def test_clients_that_one_security_group_blocks_are_one_problem(second_group, li
         blocked={"app1": HSMS, "app2": HSMS},
         causes={"app1": cause("sg-1"), "app2": cause(second_group)},
     )
-    found = [problem for problem in problems([], reach=Ok(reach)) if problem.part_of is None]
+    found = [problem for problem in problems([], reach=Ok(reach)) if problem.follows_from is None]
     assert [problem.client for problem in found] == listed
     assert "app2" in found[-1].summary
     assert "SG_INGRESS" not in found[0].summary

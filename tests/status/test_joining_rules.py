@@ -103,7 +103,7 @@ def test_an_hsm_that_was_never_created_is_removed_and_not_replaced():
 
 
 def advice(**more):
-    return {problem.suggestion.command or problem.fix.command for problem in problems(**more)}
+    return {problem.remedy.suggestion.command or problem.remedy.fix.command for problem in problems(**more)}
 
 
 def test_a_failed_hsm_gets_a_replacement_first_and_only_one():
@@ -188,7 +188,7 @@ def test_a_stored_problem_is_unknown_after_a_day_and_asks_for_a_check(look):
     for later in (day + SECOND, 300 * day):
         (problem,) = problems(look, at=NOW + later)
         assert problem.severity == "unknown"
-        assert problem.fix.command == f"hsmctl sync check {CLUSTER}"
+        assert problem.remedy.fix.command == f"hsmctl sync check {CLUSTER}"
 
 
 def test_of_two_stored_results_about_one_key_the_newer_counts():
@@ -199,7 +199,11 @@ def test_of_two_stored_results_about_one_key_the_newer_counts():
 def test_stored_sentences_stay_apart_and_name_their_check():
     known = [said("users", "", "z"), said("client", "a", "x"), said("client", "a", "y")]
     check_client = f"hsmctl client check a --cluster {CLUSTER}"
-    assert [str(each.fix) for each in problems(*known)] == [check_client, check_client, f"hsmctl sync check {CLUSTER}"]
+    assert [str(each.remedy.fix) for each in problems(*known)] == [
+        check_client,
+        check_client,
+        f"hsmctl sync check {CLUSTER}",
+    ]
 
 
 def test_the_step_that_sets_a_hold_is_skipped_only_under_a_known_hold():
@@ -209,7 +213,7 @@ def test_the_step_that_sets_a_hold_is_skipped_only_under_a_known_hold():
         (Ok(None), "Block deletions"),
         (Failed(Denied("x")), "Block deletions"),
     ):
-        assert problems(found(KEY), hold=outcome)[0].fix.title == step
+        assert problems(found(KEY), hold=outcome)[0].remedy.fix.title == step
 
 
 def test_a_failed_check_counts_unless_its_own_problems_were_stored():

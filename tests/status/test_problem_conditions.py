@@ -37,7 +37,7 @@ from hsmctl.status.rules.metrics import (
     families,
     finding_families,
 )
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
+from hsmctl.status.rules.problem import Cause, Measurement, PathFault, Problem, Remedy, StatusSeverity, StatusTopic, age
 from hsmctl.status.rules.region_problems import of_unread_region
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.rules.sync_findings import of_coverage, of_last_check, of_open_problems
@@ -92,7 +92,7 @@ def test_hsms_are_counted_and_an_unknown_state_is_not_waited_for():
     assert [finding.severity for finding in of_hsms(NO_HSMS, IntendedSize())] == ["critical"]
     resting = replace(three_hsms().hsms[0], state=HsmState("resting"))
     problem, *_ = of_hsms(replace(three_hsms(), hsms=(resting,)), IntendedSize())
-    assert "does not know the state" in problem.suggestion.says
+    assert "does not know the state" in problem.remedy.suggestion.says
 
 
 def test_no_hsm_and_no_value_are_neither_healthy_nor_unhealthy():
@@ -106,14 +106,17 @@ def test_only_a_failed_key_store_is_repaired():
     stores = [store, replace(store, state="failed", error="NEW_ERROR"), replace(store, state="resting")]
     connected, failed, resting = of_key_stores(three_hsms(), stores)
     assert connected.cause is Cause.NONE
-    assert (failed.says, str(failed.fix)) == ("key store main is failed, NEW_ERROR", "hsmctl kms store repair cks-1")
-    assert (resting.severity, bool(resting.fix)) == ("unknown", False)
+    assert (failed.says, str(failed.remedy.fix)) == (
+        "key store main is failed, NEW_ERROR",
+        "hsmctl kms store repair cks-1",
+    )
+    assert (resting.severity, bool(resting.remedy.fix)) == ("unknown", False)
 
 
 def test_a_blocked_path_names_its_hsm_without_blaming_it():
     (problem,) = of_reach(CLUSTER, ClientReach(verdicts={"app1": "blocked"}, hsms=3, blocked={"app1": HSMS[:1]}))
     assert problem.says.startswith(f"app1 cannot reach {HSMS[0]}")
-    assert (problem.cut_off_hsms, problem.hsms) == (HSMS[:1], ())
+    assert (problem.path.cut_off_hsms, problem.hsms) == (HSMS[:1], ())
 
 
 def test_a_good_probe_is_no_problem_and_no_probe_reaches_nothing():
@@ -153,7 +156,7 @@ def test_a_finding_about_an_hsm_is_left_to_its_state_and_health():
 
 
 def test_a_known_missing_key_explains_a_count_but_no_other_key():
-    stored = [PROBLEM, replace(PROBLEM, details=KEY)]
+    stored = [PROBLEM, replace(PROBLEM, sync_finding=KEY)]
     assert problems_of(replace(KEY, kind=EvidenceKind.COUNT, name=KEY_METRIC, hsms=HSMS[2:]), stored) == []
     assert len(problems_of(replace(KEY, hsms=HSMS[2:]), stored)) == 1
 
@@ -192,7 +195,7 @@ def test_words_and_signs_at_their_edges():
     assert (age(timedelta(minutes=59)), age(timedelta(minutes=60))) == ("59 min", "1 h")
     assert StatusSeverity.OK.graded_mark(None) is Mark.REPORTED
     assert of_unread_region(ERROR, "prod/eu").says == "could not be read: AWS: no answer"
-    assert replace(PROBLEM, fix=Fix(says="fix"), suggestion=Fix(says="buy")).next_step.says == "buy"
+    assert replace(PROBLEM, remedy=Remedy(fix=Fix(says="fix"), suggestion=Fix(says="buy"))).next_step.says == "buy"
 
 
 def test_a_difference_names_only_the_hsms_that_have_it():
@@ -205,7 +208,7 @@ def test_a_difference_names_only_the_hsms_that_have_it():
     assert three_keys.says.endswith(" and 1 more")
     changing = replace(report.rows[0], cells=(Cell.PROVED, Cell.CHANGING, Cell.PROVED))
     (problem,) = comparison_problems(replace(report, rows=(changing,)))
-    assert problem.suggestion.says.startswith("wait")
+    assert problem.remedy.suggestion.says.startswith("wait")
 
 
 @pytest.mark.parametrize(
@@ -218,7 +221,7 @@ def test_a_difference_names_only_the_hsms_that_have_it():
 def test_an_unreadable_hsm_is_a_problem_unless_it_is_absent(error, reason, fix):
     failed = replace(reading("y"), outcome=Failed(error))
     (problem,) = comparison_problems(compare([reading("x"), failed]))
-    assert (problem.says, problem.fix.command) == (f"y is unreadable: {reason}", fix)
+    assert (problem.says, problem.remedy.fix.command) == (f"y is unreadable: {reason}", fix)
     absent = replace(failed, replica=replace(failed.replica, absent="is being created"))
     assert comparison_problems(compare([reading("x"), absent])) == ()
 
@@ -233,8 +236,8 @@ def test_fewer_keys_and_a_peak_near_the_limit_need_attention_and_no_value_is_unk
 
 def test_a_finding_has_only_the_series_and_labels_of_its_topic():
     findings = (
-        replace(PROBLEM, topic=StatusTopic.CAPACITY, about="keys", figure=0.9, time=NOW),
-        replace(PROBLEM, topic=StatusTopic.REACH, code="NO_ROUTE", grade=None),
+        replace(PROBLEM, topic=StatusTopic.CAPACITY, about="keys", measurement=Measurement(value=0.9, timestamp=NOW)),
+        replace(PROBLEM, topic=StatusTopic.REACH, path=PathFault(code="NO_ROUTE"), grade=None),
         PROBLEM,
     )
     region = RegionMetrics(labels={}, statuses=[ClusterStatus(cluster=three_hsms(), findings=findings)])

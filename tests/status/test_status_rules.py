@@ -82,7 +82,11 @@ def test_a_fact_that_could_not_be_read_is_unknown_never_ok(name: str) -> None:
     denied: dict[str, Any] = {name: Failed(Denied("kms:X denied", "no policy", "have it allowed"))}
     found = judged(replace(WELL, **denied))
     (problem,) = found.problems
-    assert (problem.severity, problem.grade, str(problem.fix)) == (StatusSeverity.UNKNOWN, None, "have it allowed")
+    assert (problem.severity, problem.grade, str(problem.remedy.fix)) == (
+        StatusSeverity.UNKNOWN,
+        None,
+        "have it allowed",
+    )
     assert "kms:X denied: no policy" in problem.says
     assert exit_code([found], []) is ExitCode.PARTIAL
     assert [str(error) for error in found.errors] == ["kms:X denied: no policy"]

@@ -72,7 +72,7 @@ def due(*looks, **situation):
     """The commands that `status` advises, without their ids and options."""
     problems = judged(*looks, **situation)
     assert all(problem.next_step for problem in problems)
-    commands = [step.command for problem in problems for step in problem.steps if step.due and step.command]
+    commands = [step.command for problem in problems for step in problem.remedy.steps if step.due and step.command]
     return {command.options.get("--via") or command.verb for command in commands}
 
 
@@ -93,8 +93,8 @@ def test_a_missing_key_from_the_alarm_to_the_release():
 
 def rows(*looks, **situation):
     """The list of the only problem, a sign for each row."""
-    (problem,) = (problem for problem in judged(*looks, **situation) if problem.part_of is None)
-    repair = problem.repair
+    (problem,) = (problem for problem in judged(*looks, **situation) if problem.follows_from is None)
+    repair = problem.remedy.repair
     signs = ["✓" if row.is_done else "-" for row in repair.rows]
     assert signs[repair.current] == "-"
     signs[repair.current] = "»" if repair.is_running else "●"
@@ -134,7 +134,7 @@ def test_a_step_that_was_left_out_has_no_tick():
 
 def test_a_hold_from_before_the_alarm_is_a_problem_of_its_own():
     problems = judged(missing(minutes=20), for_keys=False)
-    assert [problem.part_of for problem in problems] == [None, None]
+    assert [problem.follows_from for problem in problems] == [None, None]
 
 
 def test_the_last_check_of_a_repair_is_in_progress_for_those_who_watch_it():
@@ -142,7 +142,7 @@ def test_the_last_check_of_a_repair_is_in_progress_for_those_who_watch_it():
     assert [problem.severity for problem in problems] == ["unknown"]
     (watched,) = during_repairs(problems, NOW, is_checking=True)
     assert watched.severity == "pending"
-    assert watched.repair.is_running
+    assert watched.remedy.repair.is_running
     assert during_repairs(problems, NOW + timedelta(days=2)) == problems
 
 
@@ -160,7 +160,7 @@ def test_a_path_to_the_hsm_that_is_being_deleted_is_no_second_problem(cut_off, c
     reach = ClientReach(verdicts={"app1": "blocked"}, hsms=3, blocked={"app1": [hsm.hsm_id for hsm in cut_off]})
     leaving = replace(FAILED, state=HsmState.DELETE_IN_PROGRESS)
     problems = judged(CHECKED, hsms=(GOOD, leaving, NEW), hold=None, bought=(BOUGHT,), reach=Ok(reach))
-    assert [problem.part_of for problem in during_repairs(problems, NOW)].count(None) == count
+    assert [problem.follows_from for problem in during_repairs(problems, NOW)].count(None) == count
 
 
 @pytest.mark.parametrize(
@@ -209,14 +209,14 @@ def test_no_change_of_hsms_is_due_beside_an_interrupted_operation():
     assert due(hsms=three, **situation) == {"sync check"}
     assert due(CHECKED, hsms=three, **situation) == {"operation resume"}
     failed = judged(CHECKED, hsms=three, **situation)[0]
-    assert failed.repair.progress == "step 3 of 3"
-    assert failed.repair.due.command == failed.fix.command == "hsmctl operation resume 01ABC"
+    assert failed.remedy.repair.progress == "step 3 of 3"
+    assert failed.remedy.repair.due.command == failed.remedy.fix.command == "hsmctl operation resume 01ABC"
 
 
 def test_an_interrupted_operation_is_listed_before_the_client_that_it_left_outdated():
     outdated = said("addresses", "app1", "app1 lacks an address")
     problems = judged(outdated, hold=None, open_operations=Ok(["01ABC"]))
-    verbs = [problem.fix.command.verb for problem in problems if problem.fix.command]
+    verbs = [problem.remedy.fix.command.verb for problem in problems if problem.remedy.fix.command]
     assert verbs.index("operation resume") < verbs.index("client configure")
 
 

@@ -67,9 +67,9 @@ def from_status(
                 outcome=_outcome(each),
                 says=each.says,
                 about=each.about,
-                fix=str(each.fix),
+                fix=str(each.remedy.fix),
                 grade=each.grade,
-                at=each.at,
+                at=each.as_of,
                 mild=each.severity is StatusSeverity.WARNING,
             )
             for each in status.findings
@@ -106,11 +106,11 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
             each
             for each in status.findings
             if not (
-                each.details
-                and each.details.cause != GONE
-                and (subject_of(each.details) in seen or (absent and each.about == USER_METRIC))
+                each.sync_finding
+                and each.sync_finding.cause != GONE
+                and (subject_of(each.sync_finding) in seen or (absent and each.about == USER_METRIC))
             )
-            and not (each.details and each.details.kind is EvidenceKind.COUNT and report.evidence.counts)
+            and not (each.sync_finding and each.sync_finding.kind is EvidenceKind.COUNT and report.evidence.counts)
         )
         known = counts(replace(status, findings=tuple(others)), facts)
     found = (*reported, *known)

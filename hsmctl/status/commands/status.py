@@ -184,7 +184,7 @@ def document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
     findings = [*(finding for _, status in statuses for finding in status.findings), *work_problems]
     severities = [finding.severity for finding in findings]
     counts = {str(severity): severities.count(severity) for severity in StatusSeverity}
-    causes = Counter(finding.severity for finding in findings if finding.part_of is None)
+    causes = Counter(finding.severity for finding in findings if finding.follows_from is None)
     if unread:
         severities.append(StatusSeverity.UNKNOWN)
     not_asked = None
@@ -239,8 +239,8 @@ def _unfinished(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
         context=region.context or None,
         region=region.name,
         says=work.problem.says,
-        since=work.problem.at,
-        way_out=str(work.problem.fix) or None,
+        since=work.problem.as_of,
+        way_out=str(work.problem.remedy.fix) or None,
     )
 
 
@@ -282,7 +282,7 @@ def _row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
         severity=status.severity,
         why=status.findings[0].says,
         findings=tuple(
-            replace(_finding(finding), part_of=positions.get(finding.part_of)) for finding in status.findings
+            replace(_finding(finding), part_of=positions.get(finding.follows_from)) for finding in status.findings
         ),
     )
 
@@ -295,14 +295,14 @@ def _finding(finding: Problem) -> StatusFindingRow:
         brief=finding.brief,
         says=finding.says,
         grade=finding.grade,
-        at=finding.at,
-        way_out=str(finding.fix) or None,
+        at=finding.as_of,
+        way_out=str(finding.remedy.fix) or None,
         cause=finding.cause,
-        suggestion=str(finding.suggestion) or None,
+        suggestion=str(finding.remedy.suggestion) or None,
         error=str(finding.error) if finding.error else None,
-        next_steps=finding.steps,
+        next_steps=finding.remedy.steps,
     )
-    details = finding.details
+    details = finding.sync_finding
     if details is None:
         return row
     if details.kind is EvidenceKind.CONNECTION and details.name == EvidenceLevel.CONTROL:
@@ -692,7 +692,7 @@ def _say_unfinished(session: Session, seconds: float) -> None:
     with suppress(HsmctlError):
         for work in session.connection.use(UnfinishedWorkFinder).read(seconds):
             if work.state is WorkState.INTERRUPTED:
-                session.out.say(f"{work.problem.says}: " + str(work.problem.fix))
+                session.out.say(f"{work.problem.says}: " + str(work.problem.remedy.fix))
 
 
 def regions_of(

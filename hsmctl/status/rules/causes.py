@@ -1,4 +1,4 @@
-"""One cause is one problem: what follows from it, or from its repair, is a part of it."""
+"""One cause is one problem: what follows from it, or from its repair, is listed as its consequence."""
 
 from __future__ import annotations
 
@@ -21,33 +21,33 @@ _VERBS: dict[str, str] = {ClusterAction.CREATE_HSM: "hsm add", ClusterAction.DEL
 _OF_CHANGING_HSMS = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
 
 
-def with_parts(problems: Sequence[Problem], facts: Facts) -> tuple[Problem, ...]:
-    """The ranked problems; each names the one that it is a part of, which is never less severe."""
+def link_consequences(problems: Sequence[Problem], facts: Facts) -> tuple[Problem, ...]:
+    """Link each of the ranked problems to the one that it follows from, which is never less severe."""
     by_identity = {problem.identity: problem for problem in problems}
     unclaimed = dict(by_identity)
-    for identity in [problem.identity for problem in problems if _may_have_parts(problem)]:
+    for identity in [problem.identity for problem in problems if _may_have_consequences(problem)]:
         cause = unclaimed.pop(identity, None)
         if cause is None:
             continue
-        parts = tuple(problem for problem in unclaimed.values() if _follows(problem, cause, facts))
-        by_identity[identity] = _with_own_parts(cause, parts)
-        for part in parts:
-            del unclaimed[part.identity]
-            by_identity[part.identity] = replace(part, part_of=identity)
+        consequences = tuple(problem for problem in unclaimed.values() if _follows(problem, cause, facts))
+        by_identity[identity] = _with_consequences(cause, consequences)
+        for consequence in consequences:
+            del unclaimed[consequence.identity]
+            by_identity[consequence.identity] = replace(consequence, follows_from=identity)
     return tuple(by_identity.values())
 
 
-def _may_have_parts(problem: Problem) -> bool:
+def _may_have_consequences(problem: Problem) -> bool:
     is_failed_hsm = problem.topic is StatusTopic.HSM and problem.cause is Cause.STATE and problem.mark is Mark.BAD
-    is_replaced = bool(problem.repair and problem.repair.title)
-    return is_failed_hsm or is_replaced or bool(problem.cut_off_hsms) or problem.cause is Cause.NO_METRIC
+    is_replaced = bool(problem.remedy.repair and problem.remedy.repair.title)
+    return is_failed_hsm or is_replaced or bool(problem.path.cut_off_hsms) or problem.cause is Cause.NO_METRIC
 
 
-def _with_own_parts(problem: Problem, parts: tuple[Problem, ...]) -> Problem:
-    if not parts:
+def _with_consequences(problem: Problem, consequences: tuple[Problem, ...]) -> Problem:
+    if not consequences:
         return problem
-    problem = replace(problem, parts=parts)
-    if others := [part.client for part in parts if part.cut_off_hsms]:
+    problem = replace(problem, consequences=consequences)
+    if others := [consequence.client for consequence in consequences if consequence.path.cut_off_hsms]:
         return replace(problem, summary=f"{problem.summary}. The same blocks {some(others)}")
     return problem
 
@@ -55,14 +55,17 @@ def _with_own_parts(problem: Problem, parts: tuple[Problem, ...]) -> Problem:
 def _follows(problem: Problem, cause: Problem, facts: Facts) -> bool:
     if problem.severity is StatusSeverity.OK or problem.severity.rank < cause.severity.rank:
         return False
-    if cause.cut_off_hsms:
-        has_same_block = bool(problem.cut_off_hsms and cause.blocked_by) and problem.blocked_by == cause.blocked_by
+    if cause.path.cut_off_hsms:
+        has_same_block = (
+            bool(problem.path.cut_off_hsms and cause.path.blocked_by)
+            and problem.path.blocked_by == cause.path.blocked_by
+        )
         return has_same_block or _is_check_cut_off(problem, cause, facts)
     if cause.cause is Cause.NO_METRIC:
         return problem.cause is Cause.NO_METRIC and problem.says == cause.says
     if problem.severity is StatusSeverity.PENDING and problem.cause in _OF_CHANGING_HSMS:
         return problem.topic is not StatusTopic.KMS
-    if problem.details and problem.details.kind is EvidenceKind.CONNECTION and _is_changing(facts):
+    if problem.sync_finding and problem.sync_finding.kind is EvidenceKind.CONNECTION and _is_changing(facts):
         return problem.cause is Cause.NOT_SEEN
     if cause.topic is StatusTopic.HSM:
         return _follows_from_failed_hsm(problem, cause)
@@ -75,7 +78,7 @@ def _is_check_cut_off(problem: Problem, blocked: Problem, facts: Facts) -> bool:
         return False
     if problem.client in facts.clients:
         return problem.client == blocked.client
-    return len(blocked.cut_off_hsms) >= len(facts.cluster.active_hsms)
+    return len(blocked.path.cut_off_hsms) >= len(facts.cluster.active_hsms)
 
 
 def _is_changing(facts: Facts) -> bool:
@@ -89,7 +92,11 @@ def _follows_from_failed_hsm(problem: Problem, failed: Problem) -> bool:
         return problem.topic is not StatusTopic.USERS
     if problem.severity is not StatusSeverity.UNKNOWN:
         return False
-    has_same_step = problem.repair and failed.repair and problem.repair.due.command == failed.repair.due.command
+    has_same_step = (
+        problem.remedy.repair
+        and failed.remedy.repair
+        and problem.remedy.repair.due.command == failed.remedy.repair.due.command
+    )
     is_about_it = problem.about == failed.about or problem.hsms == failed.hsms
     is_unfinished_check = problem.about == LAST_CHECK and problem.cause is not Cause.LOGIN_REFUSED
     return is_about_it or is_unfinished_check or (problem.cause is Cause.NOT_CONNECTED and bool(has_same_step))
@@ -98,8 +105,8 @@ def _follows_from_failed_hsm(problem: Problem, failed: Problem) -> bool:
 def _is_hold_for(problem: Problem, key: Problem, facts: Facts) -> bool:
     if problem.cause is not Cause.HELD:
         return False
-    since = key.details.since if key.details else None
-    return facts.actions.is_hold_for_keys or bool(since and problem.at and problem.at >= since)
+    since = key.sync_finding.since if key.sync_finding else None
+    return facts.actions.is_hold_for_keys or bool(since and problem.as_of and problem.as_of >= since)
 
 
 def during_repairs(
@@ -115,25 +122,28 @@ def during_repairs(
         running_verbs.append("sync check")
     shown = [_during_repair(problem, running_verbs, now) for problem in problems]
     for cause in shown:
-        repair = cause.repair
+        repair = cause.remedy.repair
         if repair and repair.title and (repair.is_running or repair.awaits_last_check):
-            return ranked(_as_part(problem, cause) for problem in shown)
+            return ranked(_link_to_repair(problem, cause) for problem in shown)
     return ranked(shown)
 
 
-def _as_part(problem: Problem, cause: Problem) -> Problem:
-    """A client learns of a new HSM after it has joined, and loses an old one before AWS says that it is gone."""
+def _link_to_repair(problem: Problem, cause: Problem) -> Problem:
+    """Make a client's problem a consequence of the repair, if replacing an HSM explains it.
+
+    A client learns of a new HSM after it has joined, and loses an old one before AWS says that it is gone.
+    """
     is_outdated = problem.cause is Cause.CLIENT_SETUP and problem.severity is StatusSeverity.WARNING
-    if is_outdated or (problem.cut_off_hsms and {*problem.cut_off_hsms} <= {*cause.hsms}):
-        return replace(problem, part_of=cause.identity)
+    if is_outdated or (problem.path.cut_off_hsms and {*problem.path.cut_off_hsms} <= {*cause.hsms}):
+        return replace(problem, follows_from=cause.identity)
     return problem
 
 
 def _during_repair(problem: Problem, running_verbs: Sequence[str], now: datetime) -> Problem:
-    repair = problem.repair
+    repair = problem.remedy.repair
     if repair and repair.is_done_by(*running_verbs):
-        problem = replace(problem, repair=replace(repair, is_running=True))
-    if repair and repair.awaits_last_check and now - (problem.at or now) <= RECENT:
+        problem = replace(problem, remedy=replace(problem.remedy, repair=replace(repair, is_running=True)))
+    if repair and repair.awaits_last_check and now - (problem.as_of or now) <= RECENT:
         summary = f"{repair.title}: the HSM is replaced, but not yet checked"
         return replace(problem, severity=StatusSeverity.PENDING, brief="last check is due", summary=summary)
     return problem

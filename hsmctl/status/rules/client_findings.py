@@ -19,7 +19,7 @@ from hsmctl.net.rules.past_probe import PastProbe, past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.state.rules.open_problems import Standing
 from hsmctl.status.rules.facts import ClientReach, Facts
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
 
@@ -35,30 +35,29 @@ def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
             says=says,
             about=client,
             client=client,
-            cut_off_hsms=tuple(reach.blocked.get(client, ())),
+            path=PathFault(cut_off_hsms=tuple(reach.blocked.get(client, ()))),
             grade=Grade.INFERRED,
         )
         if cause := reach.causes.get(client):
             summary = f"{says}: {cause.sentence.removesuffix('.')}"
-            blocked_by = (cause.code, cause.fix_at)
-            finding = replace(
-                finding, says=f"{summary} ({cause.code})", summary=summary, code=cause.code, blocked_by=blocked_by
-            )
+            path = replace(finding.path, code=cause.code, blocked_by=(cause.code, cause.fix_at))
+            finding = replace(finding, says=f"{summary} ({cause.code})", summary=summary, path=path)
         show_links = Fix(command=Command("net links", cluster=cluster_id, options={"--client": client}))
-        if verdict is NetVerdict.DEGRADED and finding.code in LINK_FAULTS:
-            yield replace(finding, cause=Cause.LINK_DOWN, fix=show_links)
+        if verdict is NetVerdict.DEGRADED and finding.path.code in LINK_FAULTS:
+            yield replace(finding, cause=Cause.LINK_DOWN, remedy=Remedy(fix=show_links))
             continue
         if verdict is not NetVerdict.REACHABLE:
             finding = replace(
                 finding,
                 cause=Cause.PATH,
-                fix=Fix(command=Command("net explain", cluster=cluster_id, options={"--client": client})),
+                remedy=Remedy(
+                    fix=Fix(command=Command("net explain", cluster=cluster_id, options={"--client": client}))
+                ),
             )
         if client in reach.unassigned:
             check = Command("client check", client, cluster=cluster_id)
-            finding = replace(
-                finding, suggestion=Fix(command=check, says=f"see whether {client} serves another cluster")
-            )
+            suggestion = Fix(command=check, says=f"see whether {client} serves another cluster")
+            finding = replace(finding, remedy=replace(finding.remedy, suggestion=suggestion))
         yield finding
         yield from _lost_links(reach, client, show_links)
 
@@ -78,7 +77,7 @@ def _lost_links(reach: ClientReach, client: str, fix: Fix) -> Iterator[Problem]:
             says=f"{len(names)} of the {len(links)} links of {client} {trouble}: {some(names)}",
             about=f"links {client}",
             client=client,
-            fix=fix,
+            remedy=Remedy(fix=fix),
         )
 
 
@@ -110,8 +109,8 @@ def of_probes(facts: Facts) -> Iterator[Problem]:
             about=f"probe {client}",
             client=client,
             hsms=hsms if worst.answer else (),
-            at=worst.at,
-            fix=Fix(command=Command("net probe", cluster=facts.cluster.cluster_id, options=origin)),
+            as_of=worst.at,
+            remedy=Remedy(fix=Fix(command=Command("net probe", cluster=facts.cluster.cluster_id, options=origin))),
         )
 
 
@@ -170,11 +169,13 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
             says=stored.says,
             about=" ".join(stored.subject),
             client=client,
-            at=open_problem.found_in.at,
-            fix=Fix(command=configure_command(facts.cluster.cluster_id, client, has_other_hosts=has_other_hosts)),
+            as_of=open_problem.found_in.at,
+            remedy=Remedy(
+                fix=Fix(command=configure_command(facts.cluster.cluster_id, client, has_other_hosts=has_other_hosts))
+            ),
         )
         if open_problem.standing is Standing.OLD:
-            problem = replace(problem, severity=StatusSeverity.UNKNOWN, fix=check_fix(facts, client))
+            problem = replace(problem, severity=StatusSeverity.UNKNOWN, remedy=Remedy(fix=check_fix(facts, client)))
         yield problem
 
 
@@ -202,7 +203,7 @@ def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
                 about=host.name,
                 client=host.name,
                 grade=None,
-                fix=Fix.of_hint(host.fix),
+                remedy=Remedy(fix=Fix.of_hint(host.fix)),
             )
 
 
@@ -223,13 +224,13 @@ def of_availability(facts: Facts) -> Iterator[Problem]:
             says=stored.says,
             about=" ".join(stored.subject),
             client=client,
-            at=open_problem.found_in.at,
-            fix=check_fix(facts, client),
+            as_of=open_problem.found_in.at,
+            remedy=Remedy(fix=check_fix(facts, client)),
         )
         if open_problem.standing is not Standing.OLD:
             problem = replace(problem, severity=StatusSeverity.CRITICAL)
             if facts.size.hsms > 1:
                 add_hsm = Command("hsm add", cluster=facts.cluster.cluster_id)
                 suggestion = Fix(command=add_hsm, says="turn the check off as client check shows, or add an HSM")
-                problem = replace(problem, suggestion=suggestion)
+                problem = replace(problem, remedy=replace(problem.remedy, suggestion=suggestion))
         yield problem

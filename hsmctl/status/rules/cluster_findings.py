@@ -9,14 +9,14 @@ from datetime import UTC, datetime
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import value_or
-from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.intended_size import IntendedSize, active_zones
 from hsmctl.cluster.rules.offline_ca import continuation
 from hsmctl.cluster.rules.parking import Parking
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, age
 
 HSM1 = "hsm1.medium"
 HSM1_ENDS = datetime(2026, 3, 31, tzinfo=UTC)
@@ -42,22 +42,26 @@ def of_state(cluster: Cluster) -> Problem:
             finding,
             brief="not activated",
             says="not activated yet, so anyone who can reach an HSM can take control of it",
-            fix=Fix(command=Command("cluster activate", cluster=cluster.cluster_id)),
+            remedy=Remedy(fix=Fix(command=Command("cluster activate", cluster=cluster.cluster_id))),
         )
     if state is ClusterState.DEGRADED:
-        return replace(finding, suggestion=Fix(says="ask AWS Support, because no HSM is known to have failed"))
+        return replace(
+            finding, remedy=Remedy(suggestion=Fix(says="ask AWS Support, because no HSM is known to have failed"))
+        )
     if state.awaits_activation:
         return replace(
             finding,
-            suggestion=Fix(
-                command=Command("cluster init run", cluster=cluster.cluster_id),
-                says="finish setting it up",
-                title="Continue",
+            remedy=Remedy(
+                suggestion=Fix(
+                    command=Command("cluster init run", cluster=cluster.cluster_id),
+                    says="finish setting it up",
+                    title="Continue",
+                )
             ),
         )
     if finding.severity is StatusSeverity.UNKNOWN:
-        return replace(finding, suggestion=_UNKNOWN_STATE)
-    return replace(finding, suggestion=_wait(cluster))
+        return replace(finding, remedy=Remedy(suggestion=_UNKNOWN_STATE))
+    return replace(finding, remedy=Remedy(suggestion=_wait(cluster)))
 
 
 def continue_as_begun(state_finding: Problem, facts: Facts) -> Problem:
@@ -67,12 +71,12 @@ def continue_as_begun(state_finding: Problem, facts: Facts) -> Problem:
         return state_finding
     if operation_ids := value_or(facts.open_operations, ()):
         resume = Command("operation resume", operation_ids[0], cluster=None)
-        return replace(state_finding, fix=Fix(command=resume), suggestion=NO_FIX)
+        return replace(state_finding, remedy=Remedy(fix=Fix(command=resume)))
     operations = value_or(facts.operations, ())
     command = continuation(cluster, operations)
     if command and cluster.state is ClusterState.UNINITIALIZED:
         says = "the cluster waits for its certificate from your offline CA"
-        return replace(state_finding, says=says, suggestion=Fix(command=command))
+        return replace(state_finding, says=says, remedy=Remedy(suggestion=Fix(command=command)))
     return state_finding
 
 
@@ -94,7 +98,7 @@ def of_parking(cluster: Cluster, parking: Parking) -> Iterator[Problem]:
         cause=Cause.PARKED,
         brief="parked",
         says=parking.says,
-        fix=Fix(command=Command("cluster scale", cluster=cluster.cluster_id, options={"--to": "2"})),
+        remedy=Remedy(fix=Fix(command=Command("cluster scale", cluster=cluster.cluster_id, options={"--to": "2"}))),
     )
     for hsm in existing_hsms(cluster):
         yield _of_inactive_hsm(cluster, hsm)
@@ -106,7 +110,7 @@ def of_parking(cluster: Cluster, parking: Parking) -> Iterator[Problem]:
         cause=Cause.MISSING,
         brief="no backup",
         says=parking.risk,
-        fix=parking.fix,
+        remedy=Remedy(fix=parking.fix),
     )
     if parking.backup is None:
         yield problem
@@ -122,7 +126,7 @@ def of_restore_test(cluster: Cluster) -> Problem:
         cause=Cause.RESTORE_TEST,
         brief="restore test",
         says=f"the temporary cluster of a restore test of {cluster.source_backup_id}; it is not checked",
-        suggestion=Fix(says="wait until the restore test deletes it"),
+        remedy=Remedy(suggestion=Fix(says="wait until the restore test deletes it")),
     )
 
 
@@ -176,13 +180,13 @@ def _of_inactive_hsm(cluster: Cluster, hsm: Hsm) -> Problem:
         says=_with_message(f"{hsm.hsm_id}: {words}", hsm.message),
         about=hsm.hsm_id,
         hsms=(hsm.hsm_id,),
-        suggestion=_wait(cluster),
+        remedy=Remedy(suggestion=_wait(cluster)),
     )
     if hsm.state is HsmState.DEGRADED:
         says = _with_message(f"{hsm.hsm_id} is degraded", hsm.message)
         return replace(problem, brief="HSM degraded", says=says)
     if problem.severity is StatusSeverity.UNKNOWN:
-        return replace(problem, suggestion=_UNKNOWN_STATE)
+        return replace(problem, remedy=Remedy(suggestion=_UNKNOWN_STATE))
     return problem
 
 
@@ -219,7 +223,7 @@ def of_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:
             brief=f"migrating, {time_left} left",
             says=f"{migrated} of {len(cluster.hsms)} HSMs have migrated; a rollback is possible for another "
             f"{time_left} and loses everything created since",
-            suggestion=Fix(says="test your applications before the time for a rollback ends"),
+            remedy=Remedy(suggestion=Fix(says="test your applications before the time for a rollback ends")),
         )
 
 
@@ -230,7 +234,9 @@ def _of_hsm1(cluster: Cluster, now: datetime) -> Problem:
         cause=Cause.EXPIRY,
         brief="hsm1",
         says=f"hsm1.medium is supported until {HSM1_ENDS:%Y-%m-%d}",
-        fix=Fix(command=Command("cluster modify", cluster=cluster.cluster_id, options={"--type": "hsm2m.medium"})),
+        remedy=Remedy(
+            fix=Fix(command=Command("cluster modify", cluster=cluster.cluster_id, options={"--type": "hsm2m.medium"}))
+        ),
     )
     if now < HSM1_ENDS:
         return problem

@@ -10,7 +10,7 @@ from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import Fix
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
 
@@ -69,9 +69,9 @@ def _of_difference(cell: Cell, rows: Sequence[ComparedKey], names: Sequence[str]
         cause=cause,
         brief=f"{len(rows):,} {cell}",
         says=f"{_listed(affected)} {verb} {noun} {_listed([str(row.identity) for row in rows])}",
-        part=cell,
+        discriminator=cell,
         hsms=tuple(affected),
-        suggestion=suggestion,
+        remedy=Remedy(suggestion=suggestion),
     )
 
 
@@ -97,7 +97,7 @@ def _of_unreadable(report: Report) -> Iterator[Problem]:
             about=names[0],
             hsms=names,
             grade=None,
-            fix=fix,
+            remedy=Remedy(fix=fix),
             error=error,
         )
 

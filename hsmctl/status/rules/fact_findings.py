@@ -11,7 +11,7 @@ from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
-from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.fix import Fix
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, checked, new_backup_fix
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_failure
@@ -19,7 +19,7 @@ from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.asymmetric_keys import AsymmetricKeys, count_asymmetric
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age, of_error
+from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic, age, of_error
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import FULL, HSMS, SESSIONS, is_nearly_full, limits
 
@@ -42,7 +42,7 @@ def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
                 says=f"{hsm.hsm_id} is unhealthy; AWS should replace it automatically",
                 about=hsm.hsm_id,
                 hsms=(hsm.hsm_id,),
-                at=series[-1].at,
+                as_of=series[-1].at,
             )
         else:
             healthy_at.append(series[-1].at)
@@ -53,7 +53,7 @@ def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
             brief="healthy",
             says=f"{len(healthy_at)} of {len(healthy_at)} HSMs are healthy",
             about="health",
-            at=min(healthy_at),
+            as_of=min(healthy_at),
         )
 
 
@@ -68,7 +68,7 @@ def _of_silent_hsm(cluster: Cluster, hsm_id: str) -> Problem:
         about=hsm_id,
         hsms=(hsm_id,),
         grade=None,
-        suggestion=Fix(command=Command("net probe", cluster=cluster.cluster_id), says=advice),
+        remedy=Remedy(suggestion=Fix(command=Command("net probe", cluster=cluster.cluster_id), says=advice)),
     )
 
 
@@ -103,10 +103,12 @@ def _of_key_store(store: KeyStore) -> Problem:
         return finding
     if severity is StatusSeverity.CRITICAL:
         return replace(
-            finding, cause=Cause.STATE, fix=Fix(command=Command("kms store repair", store.store_id, cluster=None))
+            finding,
+            cause=Cause.STATE,
+            remedy=Remedy(fix=Fix(command=Command("kms store repair", store.store_id, cluster=None))),
         )
     suggestion = Fix(command=Command("kms store show", store.store_id, cluster=None), says="see its state")
-    return replace(finding, cause=Cause.STATE, suggestion=suggestion)
+    return replace(finding, cause=Cause.STATE, remedy=Remedy(suggestion=suggestion))
 
 
 def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]) -> Iterator[Problem]:
@@ -121,14 +123,13 @@ def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]
         severity=StatusSeverity.OK,
         brief=age(backup_check.age),
         says=f"the newest backup is {age(backup_check.age)} old",
-        at=created,
-        time=created,
-        figure=seconds,
+        as_of=created,
+        measurement=Measurement(timestamp=created, value=seconds),
     )
     problem = replace(
         finding,
         severity=StatusSeverity.CRITICAL,
-        fix=new_backup_fix(facts.cluster.cluster_id),
+        remedy=Remedy(fix=new_backup_fix(facts.cluster.cluster_id)),
     )
     if backup_check.freshness is Freshness.FRESH:
         yield finding
@@ -155,8 +156,8 @@ def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
         brief="restore test failed",
         says=str(failed),
         about="drill",
-        at=failed.at,
-        fix=Fix.of_hint(next_drill(failed, newest)),
+        as_of=failed.at,
+        remedy=Remedy(fix=Fix.of_hint(next_drill(failed, newest))),
     )
 
 
@@ -173,8 +174,7 @@ def of_certificates(now: datetime, expiries: Sequence[CertificateExpiry]) -> Ite
             severity=StatusSeverity.OK,
             brief=day,
             says=f"{len(expiries)} valid certificates; next expiry: {first.what} certificate, on {day}",
-            figure=(first.expires - now).total_seconds(),
-            time=first.expires,
+            measurement=Measurement(value=(first.expires - now).total_seconds(), timestamp=first.expires),
         )
 
 
@@ -189,9 +189,8 @@ def _of_expiring_certificate(certificate: CertificateExpiry, now: datetime) -> P
         brief=f"expires in {time_left.days} d",
         says=f"the {certificate.what} certificate expires on {day}",
         about=certificate.what,
-        figure=time_left.total_seconds(),
-        time=certificate.expires,
-        suggestion=Fix(says=advice),
+        measurement=Measurement(value=time_left.total_seconds(), timestamp=certificate.expires),
+        remedy=Remedy(suggestion=Fix(says=advice)),
     )
     if time_left > timedelta(0):
         return problem
@@ -237,20 +236,18 @@ def _of_asymmetric_limit(facts: Facts, count: AsymmetricKeys, limit: int) -> Pro
     finding = replace(finding, says=f"{finding.says}, counted on {count.at:%Y-%m-%d}")
     if finding.severity is StatusSeverity.OK:
         return finding
-    return replace(
-        finding,
-        severity=StatusSeverity.UNKNOWN,
-        fix=Fix(command=Command("sync check", cluster=facts.cluster.cluster_id)),
-    )
+    count_again = Fix(command=Command("sync check", cluster=facts.cluster.cluster_id))
+    return replace(finding, severity=StatusSeverity.UNKNOWN, remedy=replace(finding.remedy, fix=count_again))
 
 
 def _of_hsm_limit(facts: Facts) -> Problem:
     """Judge the number of HSMs, which is no problem near the limit if so many are intended."""
     count = len(facts.cluster.hsms)
     finding = _of_limit("HSMs", count, HSMS)
-    in_order = replace(finding, severity=StatusSeverity.OK, cause=Cause.NONE, suggestion=NO_FIX)
+    in_order = replace(finding, severity=StatusSeverity.OK, cause=Cause.NONE, remedy=Remedy())
     if count > HSMS:  # the limit does not hold here, as in the lab
-        return replace(in_order, says=f"{count} HSMs; AWS allows {HSMS}", usage=f"{count} HSMs")
+        measurement = replace(finding.measurement, usage=f"{count} HSMs")
+        return replace(in_order, says=f"{count} HSMs; AWS allows {HSMS}", measurement=measurement)
     active_count = len(facts.cluster.active_hsms)
     if finding.severity is StatusSeverity.OK or active_count <= facts.size.hsms:
         return in_order
@@ -258,7 +255,7 @@ def _of_hsm_limit(facts: Facts) -> Problem:
         finding = replace(finding, says=f"{finding.says}: no more can be added")
     accept = facts.section.command({"min_hsms": str(active_count)})
     says = "this limit cannot be raised; if so many HSMs are intended, state that"
-    return replace(finding, suggestion=Fix(command=accept, says=says))
+    return replace(finding, remedy=Remedy(suggestion=Fix(command=accept, says=says)))
 
 
 def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
@@ -270,8 +267,7 @@ def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
         brief=f"{percent} % {what}",
         says=f"{usage}{where} ({percent} %)",
         about=what,
-        figure=used / limit,
-        usage=usage,
+        measurement=Measurement(value=used / limit, usage=usage),
     )
     if not is_nearly_full(used, limit):
         return finding
@@ -280,7 +276,9 @@ def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
         finding,
         severity=severity,
         cause=Cause.LIMIT,
-        suggestion=Fix(says="this limit cannot be raised: remove what is unused, or use another cluster"),
+        remedy=Remedy(
+            suggestion=Fix(says="this limit cannot be raised: remove what is unused, or use another cluster")
+        ),
     )
 
 
@@ -297,7 +295,7 @@ def of_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
             cause=Cause.HELD,
             brief="held",
             says=f"on hold by {hold.set_by}, nothing can be deleted: {hold.reason}",
-            at=hold.set_at,
+            as_of=hold.set_at,
         )
 
 
@@ -311,7 +309,7 @@ def of_operations(operation_ids: Sequence[str]) -> Iterator[Problem]:
             brief="unfinished",
             says=f"operation {operation_id} was interrupted and is still open",
             about=operation_id,
-            fix=Fix(command=Command("operation resume", operation_id, cluster=None)),
+            remedy=Remedy(fix=Fix(command=Command("operation resume", operation_id, cluster=None))),
         )
 
 
@@ -326,6 +324,6 @@ def of_journal_losses(losses: Sequence[str]) -> Iterator[Problem]:
             brief="unknown",
             says=says,
             about="journal",
-            part=number,
-            fix=Fix(command=Command("doctor", cluster=None)),
+            discriminator=number,
+            remedy=Remedy(fix=Fix(command=Command("doctor", cluster=None))),
         )

@@ -76,7 +76,7 @@ def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCo
     for problem in differences(status):
         return ExitCode.NO, problem.says
     for problem in filter(is_unchecked, status.problems):
-        if not (problem.details and problem.details.kind is EvidenceKind.COUNT):
+        if not (problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT):
             return ExitCode.PARTIAL, problem.says
     if users := _unlisted_users(status):
         accept = accept_command(users, status.facts.section if status.facts else None)

@@ -234,14 +234,14 @@ def _unfinished(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
         on_clusters = [UnfinishedWork(problem=problem) for status in region.statuses for problem in status.problems]
         for work in (*region.unfinished, *on_clusters):
             if work.state is not WorkState.UNKNOWN:
-                about = {"about": work.problem.about, "state": str(work.state), "command": str(work.problem.fix)}
+                about = {"about": work.problem.about, "state": str(work.state), "command": str(work.problem.remedy.fix)}
                 yield {**region.labels, **about}, 1
 
 
 def _codes(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
     for labels, finding in _findings(regions):
-        if finding.code:
-            yield {**labels, "topic": str(finding.topic), "about": finding.about, "cause": str(finding.code)}, 1
+        if finding.path.code:
+            yield {**labels, "topic": str(finding.topic), "about": finding.about, "cause": str(finding.path.code)}, 1
 
 
 def _link_families(regions: Iterable[RegionMetrics]) -> Iterator[MetricFamily]:
@@ -268,14 +268,14 @@ def _links(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], L
 
 def _figures(regions: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[Series]:
     for labels, finding in _findings(regions):
-        if finding.topic is topic and finding.figure is not None:
+        if finding.topic is topic and finding.measurement.value is not None:
             if topic is StatusTopic.CAPACITY:
-                yield {**labels, "limit": finding.about}, finding.figure
+                yield {**labels, "limit": finding.about}, finding.measurement.value
             else:
-                yield labels, finding.figure
+                yield labels, finding.measurement.value
 
 
 def _times(regions: Iterable[RegionMetrics], topic: StatusTopic) -> Iterator[Series]:
     for labels, finding in _findings(regions):
-        if finding.topic is topic and finding.time is not None:
-            yield labels, finding.time.timestamp()
+        if finding.topic is topic and finding.measurement.timestamp is not None:
+            yield labels, finding.measurement.timestamp.timestamp()

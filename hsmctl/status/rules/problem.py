@@ -123,67 +123,97 @@ class ProblemIdentity(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Problem:
-    """One thing that is wrong or unknown. With the severity OK it says what was checked and found in order."""
+class Remedy:
+    """Says what to do about a problem. `Problem.next_step` chooses what an operator is offered."""
 
+    fix: Fix = NO_FIX
+    """The next step, if scripts may run it without a person's decision."""
+    suggestion: Fix = NO_FIX
+    """The next step, if an operator must decide on it, such as buying an HSM."""
+    steps: tuple[NextStep, ...] = ()
+    """The steps that are done, due and to come, if there are several. JSON shows them as `next_steps`."""
+    repair: Repair | None = None
+    """The same steps as the numbered list that the terminal UI shows."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PathFault:
+    """Says what is wrong with the network path from a client to the HSMs."""
+
+    cut_off_hsms: tuple[str, ...] = ()
+    """The HSMs that the client cannot reach. They are healthy themselves."""
+    blocked_by: Hashable = ()
+    """What blocks the path; equal for all clients that one resource blocks in one way."""
+    code: str = ""
+    """The code of the finding of `net explain`, such as CROSS_ACCOUNT_OPAQUE."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Measurement:
+    """Holds the values behind a problem's sentence, for metrics and gauges."""
+
+    value: float | None = None
+    """Seconds of age or until expiry, a count, or the used fraction of a limit."""
+    timestamp: datetime | None = None
+    """When the newest backup was made, the last check ran, or a certificate expires."""
+    usage: str = ""
+    """How much of a limit is used, such as `3 of 28 HSMs`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Problem:
+    """Describes one thing that is wrong or unknown. With the severity OK it says what was checked and passed."""
+
+    # What it is
     topic: StatusTopic
     severity: StatusSeverity
     cause: Cause = Cause.NONE
     brief: str
-    """In two or three words."""
+    """Two or three words for the cell of a table."""
     says: str
-    """In a sentence that names the thing and its cause."""
+    """A sentence that names the thing and its cause."""
     summary: str = ""
-    """For a list of problems, if that needs other words: no codes, and the parts in brief."""
-    about: str = ""
-    """The HSM, key, user, client, key store, certificate or limit it is about; empty for the cluster itself."""
-    part: Hashable = None
-    """What tells several problems with one cause and subject apart, such as the reference of a key."""
+    """Replaces `says` in a list of problems: it has no codes, and mentions the consequences."""
+
+    # What it is about
     cluster: Cluster | None = None
-    where: str = ""
+    location: str = ""
     """Context and region, if several are shown and the problem belongs to no cluster."""
+    about: str = ""
+    """The HSM, key, user, client, key store, certificate or limit; empty for the cluster itself."""
+    discriminator: Hashable = None
+    """Tells problems with the same `cause` and `about` apart, as the reference does for two keys with one label."""
     hsms: tuple[str, ...] = ()
     """The HSMs or tokens on which it is wrong."""
     client: str = ""
     """The client that it affects."""
-    cut_off_hsms: tuple[str, ...] = ()
-    """The HSMs to which the client's path is blocked. They are in order themselves."""
-    blocked_by: Hashable = ()
-    """What blocks that path; the same for all clients that one resource blocks in one way."""
+
+    # How it is known
     grade: Grade | None = Grade.REPORTED
-    """How it is known; None if the problem is that something is unknown."""
-    at: datetime | None = None
-    """Time of the data, if it is not current."""
-    fix: Fix = NO_FIX
-    """The next step, which scripts may run."""
-    suggestion: Fix = NO_FIX
-    """What an operator may decide to do, such as buying an HSM."""
-    steps: tuple[NextStep, ...] = ()
-    """If its repair takes several steps: those that are done, due and to come."""
-    repair: Repair | None = None
-    """These steps as a numbered list."""
-    parts: tuple[Problem, ...] = ()
-    """The problems that follow from it or from its repair."""
-    part_of: ProblemIdentity | None = None
-    """The problem that it follows from. It is then neither listed nor counted by itself."""
-    code: str = ""
-    """The code of a finding of `net explain`, such as CROSS_ACCOUNT_OPAQUE."""
-    time: datetime | None = None
-    """The time behind it: of the newest backup, or when a certificate expires."""
-    figure: float | None = None
-    """The number behind it: seconds of age or until expiry, a count, or the used part of a limit."""
-    usage: str = ""
-    """For a limit, how much of it is used, such as `3 of 28 HSMs`."""
-    details: CoverageFinding | None = None
-    """For what a sync check finds: the HSM, since when, the effect, the evidence and the next steps."""
+    """How strong the evidence is; None if the problem is that something is unknown."""
+    as_of: datetime | None = None
+    """The time of the evidence; None if it was read just now."""
+    measurement: Measurement = Measurement()
+    path: PathFault = PathFault()
+    sync_finding: CoverageFinding | None = None
+    """The finding of a sync check from which it was made."""
     error: HsmctlError | None = None
     """Why something could not be read."""
+
+    # How it relates to other problems; `causes.py` decides that
+    consequences: tuple[Problem, ...] = ()
+    """The problems that follow from it or from its repair."""
+    follows_from: ProblemIdentity | None = None
+    """The problem of which it is a consequence. It is then neither listed nor counted by itself."""
+
+    # What to do
+    remedy: Remedy = Remedy()
 
     @property
     def identity(self) -> ProblemIdentity:
         """Two problems with one identity are the same problem."""
-        cluster = self.cluster.cluster_id if self.cluster else self.where
-        return ProblemIdentity(cluster, self.topic, self.cause, (self.about, self.part))
+        cluster = self.cluster.cluster_id if self.cluster else self.location
+        return ProblemIdentity(cluster, self.topic, self.cause, (self.about, self.discriminator))
 
     @property
     def mark(self) -> Mark:
@@ -203,7 +233,7 @@ class Problem:
     @property
     def next_step(self) -> Fix:
         """What to offer an operator."""
-        return self.suggestion or self.fix
+        return self.remedy.suggestion or self.remedy.fix
 
 
 def of_error(topic: StatusTopic, about: str, error: HsmctlError) -> Problem:
@@ -216,7 +246,7 @@ def of_error(topic: StatusTopic, about: str, error: HsmctlError) -> Problem:
         says=f"{about}: {error}",
         about=about,
         grade=None,
-        fix=Fix.of_hint(error.hint),
+        remedy=Remedy(fix=Fix.of_hint(error.hint)),
         error=error,
     )
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from hsmctl.base.fix import NO_FIX
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction, password_step
 from hsmctl.sync.rules.evidence.observed import MOST_DETAILED
 from hsmctl.sync.rules.next_steps import (
@@ -30,16 +30,16 @@ def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
     """The problems with their steps. That of a hold depends on the others."""
     situation = facts.situation
     problems = [_with_password_step(problem, facts) for problem in problems]
-    findings = iter(with_next_steps([problem.details for problem in problems if problem.details], situation))
+    findings = iter(with_next_steps([problem.sync_finding for problem in problems if problem.sync_finding], situation))
     advised: list[Problem] = []
     for problem in problems:
-        if problem.details:
+        if problem.sync_finding:
             finding = next(findings)
             repair = repair_of_finding(finding, situation) if len(advised) < MOST_DETAILED else None
-            advised.append(_with_steps(replace(problem, details=finding), finding.steps, repair))
+            advised.append(_with_steps(replace(problem, sync_finding=finding), finding.steps, repair))
         else:
             advised.append(_with_hsm_steps(problem, situation, facts))
-    key_steps = [problem.steps for problem in advised if _needs_hold(problem)]
+    key_steps = [problem.remedy.steps for problem in advised if _needs_hold(problem)]
     return [
         _with_steps(problem, (hold_step(situation, key_steps),)) if problem.cause is Cause.HELD else problem
         for problem in advised
@@ -48,7 +48,7 @@ def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
 
 def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     """Derive the step for a refused password from today's settings. Only a check clears it, so that comes last."""
-    finding = problem.details
+    finding = problem.sync_finding
     if problem.cause is not Cause.LOGIN_REFUSED or finding is None or len(finding.steps) < 2:
         return problem
     earlier, *_, check = finding.steps
@@ -61,7 +61,7 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     elif not earlier.command:  # whether the operator has stored another password is not known here
         by_hand = replace(earlier, says=earlier.says + "; then check again.", command=check.command)
         finding = replace(finding, steps=(by_hand,))
-    return replace(problem, details=finding)
+    return replace(problem, sync_finding=finding)
 
 
 def _needs_hold(problem: Problem) -> bool:
@@ -99,8 +99,10 @@ def _with_steps(problem: Problem, steps: Sequence[NextStep], repair: Repair | No
     due_steps = [step for step in steps if step.due]
     return replace(
         problem,
-        steps=tuple(steps),
-        repair=repair or listed_steps(steps),
-        fix=next((step.fix for step in due_steps if step.action is not StepAction.REPLACE), NO_FIX),
-        suggestion=next((step.fix for step in due_steps if step.action is StepAction.REPLACE), NO_FIX),
+        remedy=Remedy(
+            steps=tuple(steps),
+            repair=repair or listed_steps(steps),
+            fix=next((step.fix for step in due_steps if step.action is not StepAction.REPLACE), NO_FIX),
+            suggestion=next((step.fix for step in due_steps if step.action is StepAction.REPLACE), NO_FIX),
+        ),
     )

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, of_error
 
 
 def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
@@ -14,7 +14,7 @@ def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
     says = str(error)
     if where:
         says = f"could not be read: {error}"
-    return replace(of_error(StatusTopic.STATE, "", error), brief="not read", says=says, where=where)
+    return replace(of_error(StatusTopic.STATE, "", error), brief="not read", says=says, location=where)
 
 
 def of_slow_aws(seconds: float) -> Problem:
@@ -25,5 +25,7 @@ def of_slow_aws(seconds: float) -> Problem:
         cause=Cause.SLOW,
         brief="AWS is slow",
         says=f"AWS is slow: it took {seconds:.0f} s to list the clusters",
-        suggestion=Fix(says="check your proxy and the AWS Health Dashboard. Applications do not use this API."),
+        remedy=Remedy(
+            suggestion=Fix(says="check your proxy and the AWS Health Dashboard. Applications do not use this API.")
+        ),
     )

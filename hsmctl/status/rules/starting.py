@@ -12,7 +12,7 @@ from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.backup import was_restored_within
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
 
 _FIRST_HSMS = timedelta(hours=1)
@@ -24,7 +24,7 @@ def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
     """The HSMs of which CloudWatch has too few values, if that is the problem."""
     if problem.cause is Cause.NO_METRIC:
         return frozenset(problem.hsms)
-    is_count = problem.details is not None and problem.details.kind is EvidenceKind.COUNT
+    is_count = problem.sync_finding is not None and problem.sync_finding.kind is EvidenceKind.COUNT
     if not (is_count and problem.cause is Cause.NOT_SEEN and isinstance(facts.coverage, Ok)):
         return frozenset()
     evidence = facts.coverage.value.evidence
@@ -51,7 +51,9 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
                 about=problem.about,
                 hsms=problem.hsms,
                 grade=None,
-                suggestion=Fix(command=Command("status", cluster=cluster_id), says="check again in 5 minutes"),
+                remedy=Remedy(
+                    suggestion=Fix(command=Command("status", cluster=cluster_id), says="check again in 5 minutes")
+                ),
             )
         elif lacks_hsms and _awaits_first_hsms(facts):
             yield replace(problem, severity=StatusSeverity.PENDING, says=f"just restored; {problem.says}")

@@ -17,7 +17,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.state.rules.observation import Memory, Method, Topic, cut_off_id
-from hsmctl.status.rules.causes import with_parts
+from hsmctl.status.rules.causes import link_consequences
 from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach, of_skipped_hosts
 from hsmctl.status.rules.cluster_findings import (
     continue_as_begun,
@@ -95,7 +95,7 @@ def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> Cl
     )
     return ClusterStatus(
         cluster=facts.cluster,
-        findings=with_parts(ranked(replace(finding, cluster=facts.cluster) for finding in findings), facts),
+        findings=link_consequences(ranked(replace(finding, cluster=facts.cluster) for finding in findings), facts),
         errors=_errors(facts),
         not_asked=_not_asked(facts),
         hsm_counts=_hsm_counts(facts),
@@ -146,7 +146,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     troubled_clients = {path.client for path in paths if path.severity is StatusSeverity.CRITICAL}
     troubled_clients |= {problem.client for problem in clients}
     explained_ids = {cut_off_id(path.client) for path in paths if path.severity is StatusSeverity.CRITICAL}
-    stored = [problem for problem in stored if problem.part not in explained_ids]
+    stored = [problem for problem in stored if problem.discriminator not in explained_ids]
 
     parking = facts.parking
     if parking:
@@ -218,9 +218,11 @@ def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
     if comparison.at is None:
         return False
     compared_hsms = {hsm_id for problem in comparison.problems for hsm_id in problem.hsms}
-    is_read_by_name = finding.details and finding.details.kind is EvidenceKind.KEY and not finding.details.references
+    is_read_by_name = (
+        finding.sync_finding and finding.sync_finding.kind is EvidenceKind.KEY and not finding.sync_finding.references
+    )
     if finding.about == LAST_CHECK or (is_read_by_name and compared_hsms.intersection(finding.hsms)):
-        return finding.at is not None and finding.at <= comparison.at
+        return finding.as_of is not None and finding.as_of <= comparison.at
     is_count_problem = finding.about == KEY_METRIC and finding.severity is not StatusSeverity.OK
     return is_count_problem and comparison.saw_every_key and bool(comparison.problems)
 

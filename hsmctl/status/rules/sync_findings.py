@@ -19,7 +19,7 @@ from hsmctl.state.rules.observation import Method, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, Standing
 from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, age
+from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic, age
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     GONE,
@@ -74,7 +74,9 @@ def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stor
     counts = report.evidence.counts.get(finding.name, {}).values()
     gap = max(counts, default=0) - min(counts, default=0)
     if finding.name == USER_METRIC:
-        return gap <= sum(Trouble.COVERAGE in problem.details.troubles for problem in stored if problem.details)
+        return gap <= sum(
+            Trouble.COVERAGE in problem.sync_finding.troubles for problem in stored if problem.sync_finding
+        )
     if finding.cause == LASTING_GAP:
         gap = max(report.key_trend.lasting[hsm_id].size for hsm_id in finding.hsms)
     return gap <= sum(_absent_keys(problem, finding) for problem in stored)
@@ -82,7 +84,7 @@ def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stor
 
 def _absent_keys(problem: Problem, gap: CoverageFinding) -> int:
     """How many keys of a gap a stored problem accounts for. A key that is newer than a lasting gap is not its cause."""
-    key = problem.details
+    key = problem.sync_finding
     if key is None or problem.severity is StatusSeverity.UNKNOWN:
         return 0
     if not (key.cause in _ABSENT or problem.cause is Cause.COPYING):
@@ -114,12 +116,12 @@ def _of_finding(finding: CoverageFinding, at: datetime | None = None) -> Problem
         brief=brief,
         says=finding.sentence,
         about=finding.name,
-        part=finding.identity,
+        discriminator=finding.identity,
         hsms=finding.hsms,
         client=client,
         grade=finding.grade,
-        at=at,
-        details=finding,
+        as_of=at,
+        sync_finding=finding,
     )
 
 
@@ -187,7 +189,7 @@ def _of_count(topic: StatusTopic, metric: str, count: int, noun: str, evidence: 
         says=f"{count:,} {noun} on each of {len(evidence.counts[metric])} HSMs",
         about=metric,
         grade=Grade.INFERRED,
-        figure=count,
+        measurement=Measurement(value=count),
     )
 
 
@@ -213,7 +215,7 @@ def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]
             results.append(replace(result, says=says))
     if last:
         result = Problem(
-            topic=StatusTopic.KEYS, severity=StatusSeverity.OK, brief=last.verdict, says=last.says, at=last.at
+            topic=StatusTopic.KEYS, severity=StatusSeverity.OK, brief=last.verdict, says=last.says, as_of=last.at
         )
         if last.verdict in UNFINISHED_VERDICTS:
             result = replace(
@@ -224,7 +226,9 @@ def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]
         results.append(replace(result, says=f"last sync check: {result.says}"))
     if results:
         worst = min(results, key=lambda result: result.severity.rank)
-        yield replace(worst, about=LAST_CHECK, part=None, time=last.at if last else None)
+        yield replace(
+            worst, about=LAST_CHECK, discriminator=None, measurement=Measurement(timestamp=last.at if last else None)
+        )
 
 
 def _is_about_check(problem: OpenProblem) -> bool:
@@ -270,7 +274,7 @@ def of_open_problems(facts: Facts) -> Iterator[Problem]:
     if differing := [problem for problem in further_keys if not problem.finding.is_new]:
         names = [shortened(problem.finding.name) for problem in differing]
         says = f"{counted(len(names), 'more problem')} with keys: {some(names)}"
-        yield replace(_of_sentence(differing[0], facts), says=says, part=None)
+        yield replace(_of_sentence(differing[0], facts), says=says, discriminator=None)
 
 
 def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> Iterator[Problem]:
@@ -310,9 +314,9 @@ def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
         brief="unresolved",
         says=f"{stored.says} (unresolved, last seen {age(facts.at - min(seen_at, facts.at))} ago)",
         about=" ".join(stored.subject).strip(),
-        part=stored.problem_id,
-        at=seen_at,
-        fix=Fix(command=Command("sync check", cluster=cluster_id)),
+        discriminator=stored.problem_id,
+        as_of=seen_at,
+        remedy=Remedy(fix=Fix(command=Command("sync check", cluster=cluster_id))),
     )
     if stored.is_new and facts.at - seen_at < SETTLED:
         return replace(problem, severity=StatusSeverity.PENDING, cause=Cause.COPYING, brief="new key")
@@ -320,4 +324,6 @@ def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
         problem = replace(problem, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN)
     if stored.subject.topic is not Topic.CLIENT:
         return problem
-    return replace(problem, cause=Cause.CLIENT_SETUP, client=stored.name, fix=check_fix(facts, stored.name))
+    return replace(
+        problem, cause=Cause.CLIENT_SETUP, client=stored.name, remedy=Remedy(fix=check_fix(facts, stored.name))
+    )

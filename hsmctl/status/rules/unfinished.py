@@ -16,7 +16,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import clipped, counted
 from hsmctl.change.rules.operation import Operation
 from hsmctl.status.rules.drill_leftovers import LONGEST_DRILL, drill_of
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.status import ClusterStatus
 
 
@@ -55,8 +55,8 @@ def of_interrupted(operation: Operation) -> UnfinishedWork:
         brief="interrupted",
         says=f"interrupted: {clipped(operation.plan.title)} (operation {operation.operation_id})",
         about=operation.operation_id,
-        at=operation.updated_at,
-        fix=Fix(command=Command("operation resume", operation.operation_id, cluster=None)),
+        as_of=operation.updated_at,
+        remedy=Remedy(fix=Fix(command=Command("operation resume", operation.operation_id, cluster=None))),
     )
     return UnfinishedWork(problem=problem, target=operation.target, drill=drill_of(operation))
 
@@ -77,8 +77,8 @@ def of_remains(cluster_id: str, drill: str, cluster: Cluster | None, since: date
         brief="left behind",
         says=says,
         about=cluster_id,
-        at=since,
-        fix=Fix(command=Command("recovery clean", cluster_id, cluster=None)),
+        as_of=since,
+        remedy=Remedy(fix=Fix(command=Command("recovery clean", cluster_id, cluster=None))),
     )
     return UnfinishedWork(problem=problem, drill=drill)
 

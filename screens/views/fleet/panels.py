@@ -149,14 +149,22 @@ class FleetPanels:
     def _capacity(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
         for finding in status.findings:
             if finding.topic is StatusTopic.CAPACITY:
-                says = finding.usage or finding.says
-                yield PanelRow(finding.mark, status.cluster, says, finding.figure, finding.figure or 0)
+                says = finding.measurement.usage or finding.says
+                yield PanelRow(
+                    finding.mark, status.cluster, says, finding.measurement.value, finding.measurement.value or 0
+                )
 
     def _backups(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         if finding := status.on(StatusTopic.BACKUP):
-            if finding.time:
-                part = (self.now - finding.time) / OLDEST_BACKUP
-                yield PanelRow(finding.mark, status.cluster, f"newest {age(self.now, finding.time):>6} old", part, part)
+            if finding.measurement.timestamp:
+                part = (self.now - finding.measurement.timestamp) / OLDEST_BACKUP
+                yield PanelRow(
+                    finding.mark,
+                    status.cluster,
+                    f"newest {age(self.now, finding.measurement.timestamp):>6} old",
+                    part,
+                    part,
+                )
             else:
                 yield PanelRow(finding.mark, status.cluster, finding.says)
         if not isinstance(facts.backups, Ok) or len(self.clusters) != 1:

@@ -156,7 +156,7 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
 
 def _problem_summary(problems: Sequence[Problem], total: str) -> str:
     """What could not be read comes first, and is not counted."""
-    unread = [problem.where for problem in problems if problem.is_unread_region]
+    unread = [problem.location for problem in problems if problem.is_unread_region]
     known = [problem for problem in problems if not problem.is_unread_region]
     says = counted(len(known), "problem")
     if affected := len({problem.cluster.cluster_id for problem in known if problem.cluster}):

@@ -33,10 +33,10 @@ _VALUE = 7
 def hsm_findings(cluster: Cluster, hsm_id: str, fleet: FleetState, width: int) -> Iterator[Spans]:
     """Show what is wrong with an HSM; `f` fixes the first problem."""
     for index, problem in enumerate(problems_of_hsm(cluster, hsm_id, fleet)):
-        says = problem.details.effect if problem.details else ""
-        if index == 0 and problem.repair and problem.repair.title:
+        says = problem.sync_finding.effect if problem.sync_finding else ""
+        if index == 0 and problem.remedy.repair and problem.remedy.repair.title:
             yield from finding_lines(problem.mark, capital(problem.says), says, width)
-            yield from (*repair_lines(problem.repair, Size(width, 0)), ())
+            yield from (*repair_lines(problem.remedy.repair, Size(width, 0)), ())
         else:
             fix = "" if index else fix_title(problem.next_step)
             says = says or f"Next: {next_step_text(problem)}"

@@ -283,7 +283,7 @@ class HsmScreen(ClusterBaseScreen):
             return verdict_lines(Mark.ATTENTION, "deleted", says, room.width)
         mark = hsm_marks(cluster, self.fleet)[hsm.hsm_id]
         problems = problems_of_hsm(cluster, hsm.hsm_id, self.fleet)
-        blocked_paths = [path for path in problems_of(cluster, self.fleet) if hsm.hsm_id in path.cut_off_hsms]
+        blocked_paths = [path for path in problems_of(cluster, self.fleet) if hsm.hsm_id in path.path.cut_off_hsms]
         if problems:
             verdict = problems[0].mark, problem_word(problems[0]), f"{counted(len(problems), 'problem')} on this HSM"
         elif blocked_paths:

@@ -629,7 +629,7 @@ class KeyScreen(ClusterOrTokenScreen):
         check = self.check
         if not (self.cluster and reports and reports.at and check.ended) or check.login_refused:
             return
-        is_named = any(problem.details and problem.details.references for problem in self.subject_problems())
+        is_named = any(problem.sync_finding and problem.sync_finding.references for problem in self.subject_problems())
         if reports.at > check.ended and not is_named and any(row.sync.is_uneven for row in self._rows.rows):
             self.hsmctl_app.check(self.cluster)
 

@@ -75,7 +75,7 @@ def client_rows(status: ClusterStatus | None) -> list[ClientRow]:
     rows = []
     for name in dict.fromkeys((*(reach.verdicts if reach else ()), *worst_problems)):
         problem = worst_problems.get(name)
-        if reach and (problem is None or problem.cut_off_hsms):
+        if reach and (problem is None or problem.path.cut_off_hsms):
             state = _path_state(facts, reach, name)
         else:
             state = _NOT_CONNECTED.get(worst_problems[name].cause, worst_problems[name].brief)
@@ -88,7 +88,7 @@ def client_rows(status: ClusterStatus | None) -> list[ClientRow]:
 
 
 def _is_of_client(problem: Problem) -> bool:
-    return bool(problem.client) and not (problem.part_of and problem.cause is Cause.NOT_CONNECTED)
+    return bool(problem.client) and not (problem.follows_from and problem.cause is Cause.NOT_CONNECTED)
 
 
 def _path_state(facts: Facts, reach: ClientReach, client: str) -> str:
@@ -220,13 +220,13 @@ def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
         finding = by_subject.get(what)
         asymmetric = by_subject.get("asymmetric keys")
         if what == "keys" and asymmetric and asymmetric.mark.tone is not Tone.GOOD:
-            yield _Meter("RSA, EC", asymmetric.figure, type_limits.asymmetric, asymmetric.mark)
+            yield _Meter("RSA, EC", asymmetric.measurement.value, type_limits.asymmetric, asymmetric.mark)
             continue
         part: float | None = None
         if what == "HSMs":
             part = len(cluster.hsms) / HSMS
         elif finding:
-            part = finding.figure
+            part = finding.measurement.value
         mark = finding.mark if finding else Mark.REPORTED
         yield _Meter(what, part, most, mark)
 

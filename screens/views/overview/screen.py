@@ -146,9 +146,9 @@ class OverviewScreen(ClusterBaseScreen):
 
     def _is_of_selection(self, problem: Problem) -> bool:
         """Whether it is a problem of the selected HSM or client; any, if the selection is in their list."""
-        parts = (problem, *problem.parts)
+        parts = (problem, *problem.consequences)
         if self._part is self._zones:
-            return any(self._selected_hsm in (*part.hsms, *part.cut_off_hsms) for part in parts)
+            return any(self._selected_hsm in (*part.hsms, *part.path.cut_off_hsms) for part in parts)
         if self._part is self._clients:
             return any(part.client and part.client == self._selected_client for part in parts)
         return True

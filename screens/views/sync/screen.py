@@ -153,7 +153,7 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def _is_repairing(self) -> bool:
-        return any(problem.repair and problem.repair.title for problem in self.subject_problems())
+        return any(problem.remedy.repair and problem.remedy.repair.title for problem in self.subject_problems())
 
     @property
     def data_time(self) -> datetime | None:
@@ -385,7 +385,7 @@ class SyncScreen(ClusterOrTokenScreen):
         facts = self.fleet.facts(self.cluster)
         stored = facts.open_problems if facts else ()
         outdated_names = {problem.finding.name for problem in stored if problem.standing is Standing.HSM_GONE}
-        findings = (problem.details for problem in self.cluster_problems() if problem.details)
+        findings = (problem.sync_finding for problem in self.cluster_problems() if problem.sync_finding)
         return tuple(_after_removal(finding) if finding.name in outdated_names else finding for finding in findings)
 
     def _fill(self) -> None:
@@ -493,12 +493,12 @@ class SyncScreen(ClusterOrTokenScreen):
             names = [reading.replica.name for reading in check.judgement.report.readings]
             return caution, listed_steps(token_steps(row, names))
         for problem in problems:
-            if problem.repair and problem.repair.title and problem.repair.is_running:
-                return caution, problem.repair  # what a check finds meanwhile passes with the step
+            if problem.remedy.repair and problem.remedy.repair.title and problem.remedy.repair.is_running:
+                return caution, problem.remedy.repair  # what a check finds meanwhile passes with the step
         if finding:
-            known = [problem for problem in problems if problem.repair and problem.about == finding.name]
-            if same := [problem for problem in known if problem.part == finding.identity] or known:
-                return caution, same[0].repair
+            known = [problem for problem in problems if problem.remedy.repair and problem.about == finding.name]
+            if same := [problem for problem in known if problem.discriminator == finding.identity] or known:
+                return caution, same[0].remedy.repair
             if facts := self.fleet.facts(self.cluster):
                 return caution, repair_of_finding(with_next_steps([finding], facts.situation)[0], facts.situation)
             return caution, listed_steps((_CHECK_AGAIN,))
@@ -506,7 +506,7 @@ class SyncScreen(ClusterOrTokenScreen):
         if check.ended and mark not in (Mark.REPORTED, Mark.PROVED):
             return "", listed_steps((_CHECK_AGAIN,))
         return "", next(
-            (problem.repair for problem in problems if problem.details or problem.cause is Cause.HELD), None
+            (problem.remedy.repair for problem in problems if problem.sync_finding or problem.cause is Cause.HELD), None
         )
 
     def _title(self) -> str:
