@@ -25,6 +25,7 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import check_password
 from hsmctl.password.io.storage import PasswordStorage, password_storage
+from hsmctl.password.rules.same_place import Location, is_same_place
 
 PASSWORD_LENGTH = 24
 """CloudHSM allows 8 to 32 characters; a colon is not possible, because PKCS#11 logins use it as separator."""
@@ -49,6 +50,11 @@ class Passwords(Service):
         if sink:
             return self.storage(sink, user).word
         return self.place_of(self.connection.context_of(cluster).password_source(user), user)
+
+    @property
+    def home(self) -> Location:
+        """Where the context looks up the name of a secret or a parameter."""
+        return Location(self.context.region, self.context.account_id)
 
     def place_of(self, source: Source | None, user: str) -> str:
         """The place of a source of the context."""
@@ -193,7 +199,7 @@ class Passwords(Service):
 
     def operations_that_set(self, place: str) -> list[Operation]:
         """The operations in the journal that have changed something with the password in a place."""
-        return [operation for operation in self.connection.operations.all() if _has_set(operation, place)]
+        return [operation for operation in self.connection.operations.all() if _has_set(operation, place, self.home)]
 
     def _make_cluster_folder(self, place: str) -> None:
         """Create a cluster's own folder, but not the one around it, which may be a medium that is not mounted."""
@@ -205,9 +211,10 @@ class Passwords(Service):
                         private_folder(folder)
 
 
-def _has_set(operation: Operation, place: str) -> bool:
+def _has_set(operation: Operation, place: str, home: Location) -> bool:
     changes = (record for record in operation.steps if record.step.effect is not Effect.WAIT)
-    return any(record.state is StepState.DONE and record.step.inputs.get("sink") == place for record in changes)
+    sinks = (record.step.inputs.get("sink") for record in changes if record.state is StepState.DONE)
+    return any(is_same_place(sink, home, place, home) for sink in sinks if sink is not None)
 
 
 def check_settable(password: Secret, where: str) -> None:

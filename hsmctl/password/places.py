@@ -28,6 +28,7 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.user import KMS_USER, Role
 from hsmctl.password.history import ReplacedPasswords, real_place, source_text
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
+from hsmctl.password.rules.same_place import Location, is_same_place
 from hsmctl.password.rules.stored_password import StoredPassword
 
 _WITHOUT_USERS = (
@@ -98,8 +99,10 @@ class PasswordPlaces(Service):
             older_context = self.connection.context_of(older)
             newer_context = self.connection.context_of(newer)
             for user in sorted(_users(newer_context) - {KMS_USER}):
-                common = _places(older_context, user, older.cluster_id) & _places(newer_context, user, newer.cluster_id)
-                if not common or (newer.cluster_id, user) in shared:
+                older_places = _places(older_context, user, older.cluster_id)
+                newer_places = _places(newer_context, user, newer.cluster_id)
+                is_common = any(self._is_among(place, older_places) for place in newer_places)
+                if not is_common or (newer.cluster_id, user) in shared:
                     continue
                 if self._may_have_user(older, user) and self._may_have_user(newer, user):
                     titles = (_title(older), _title(newer))
@@ -204,11 +207,11 @@ class PasswordPlaces(Service):
         passwords = self.use(Passwords)
         place = passwords.place(user, sink, cluster)
         own_context = self.connection.context_of(cluster)
-        if real_place(place) in _places(own_context, user):
+        if self._is_among(place, _places(own_context, user)):
             return
         for context in (own_context, *map(self.connection.context_of, self._other_clusters(cluster))):
             for other in sorted(_users(context) - {user}):
-                if real_place(place) in _places(context, other):
+                if self._is_among(place, _places(context, other)):
                     why = f"the context reads the password of {other or 'a token'} from there"
                     raise Conflict(
                         f"{passwords.says(place, user)} cannot hold the password of {user}",
@@ -223,7 +226,7 @@ class PasswordPlaces(Service):
         """
         if role is Role.ADMIN or cluster.source_backup_id or self._other_clusters(cluster):
             return True
-        return any(real_place(place) in _places(context, user) for context in self._other_contexts())
+        return any(self._is_among(place, _places(context, user), Location()) for context in self._other_contexts())
 
     def reuse_warnings(self, cluster: Cluster, user: str, place: str) -> Iterator[str]:
         """A warning if the password in a place, which a user of this cluster is to get, is another cluster's."""
@@ -246,15 +249,18 @@ class PasswordPlaces(Service):
 
     def _contexts_elsewhere(self, user: str, source: Source | None) -> list[str]:
         """The contexts of other regions or accounts that name the same source, whose clusters cannot be listed here."""
-        if source is None or (source.in_aws and not source.aws_name.startswith("arn:")):
-            return []
         titles = []
         for context in self._other_contexts():
-            locations = ((context.region, self.context.region), (context.account_id, self.context.account_id))
-            is_elsewhere = any(theirs and ours and theirs != ours for theirs, ours in locations)
-            if is_elsewhere and any(_identity(source) in _places(variant, user) for variant in every_variant(context)):
+            home = Location(context.region, context.account_id)
+            places = {place for variant in every_variant(context) for place in _places(variant, user)}
+            if home.differs_from(self.use(Passwords).home) and self._is_among(_identity(source), places, home):
                 titles.append(f"the context {context.name}")
         return titles
+
+    def _is_among(self, place: str, places: set[str], their_home: Location | None = None) -> bool:
+        """Whether a place is one of these in any spelling; by default their names are looked up as this context's."""
+        home = self.use(Passwords).home
+        return any(is_same_place(real_place(place), home, other, their_home or home) for other in places)
 
     def _readers_of(self, cluster: Cluster, user: str, place: str) -> list[Cluster]:
         """The other clusters for which this context, or one that lists them, reads the user's password there."""
@@ -264,7 +270,7 @@ class PasswordPlaces(Service):
             if not self.context.clusters or other.cluster_id in self.context.clusters:
                 contexts.append(self.context)
             settings = (for_cluster(context, other.cluster_id, other.name) for context in contexts)
-            if any(real_place(place) in _places(context, user, other.cluster_id) for context in settings):
+            if any(self._is_among(place, _places(context, user, other.cluster_id)) for context in settings):
                 readers.append(other)
         return readers
 

@@ -22,6 +22,7 @@ from hsmctl.aws.cluster import Certificates
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings.hints import PASSWORD_SOURCE
 from hsmctl.base.settings.loader import read
+from hsmctl.password.places import PasswordPlaces
 from hsmctl.token.rules.replica import Replica
 
 STAGING = "cluster-b3c4d5e6f7g"
@@ -274,11 +275,27 @@ def test_a_refused_shared_password_is_given_up_only_by_an_operator(account: Acco
     assert account.context.cluster[STAGING].count_only_users == counted
 
 
-def test_a_skip_keeps_the_clusters_own_place(account: Account) -> None:
-    mistyped(account)
-    before = account.context
+@pytest.mark.parametrize("key", ["passwords.billing", "password"])
+def test_a_skip_ends_the_logins_from_the_clusters_own_place(account: Account, key: str) -> None:
+    account.run(f"config set cluster.staging.{key} {account.store('own', 'Outdated-3')}")
     account.set_up_staging(can_ask=True, is_new=False)
-    assert account.context == before
+    account.forget()
+    checked = account.run(f"sync check {STAGING}")
+    assert checked.code == ExitCode.OK, checked.out
+    assert account.hsms[STAGING].attempts.count("billing") == 1
+
+
+@pytest.mark.parametrize("wrong", [["billing"], ["crypto_user"], ["billing", "crypto_user"]])
+def test_a_skip_lets_the_check_of_the_only_cluster_pass(account: Account, wrong: list[str]) -> None:
+    del account.plane.held[CLUSTER]
+    account.run(f"config unset cluster.{CLUSTER} cluster.{STAGING} clients.app1")
+    account.store("billing", OF_STAGING)
+    for user in wrong:
+        account.store(user, "Outdated-3")
+    account.set_up_staging(can_ask=True, is_new=False)
+    checked = account.run(f"sync check {STAGING}")
+    assert checked.code == ExitCode.OK, checked.out
+    assert account.run("status --no-reach -o json").out.count("refused") == 0
 
 
 def test_a_password_that_is_given_later_ends_the_counting(account: Account) -> None:
@@ -298,6 +315,25 @@ def test_the_advice_for_a_crypto_user_with_mfa_lets_the_check_pass(account: Acco
     account.set_billing(STAGING, OF_STAGING, mfa=True)
     account.follow(account.check(STAGING), OF_STAGING)
     assert account.run(f"sync check {STAGING} --require-keys").code == ExitCode.OK
+
+
+def test_the_advice_for_the_contexts_own_user_with_mfa_lets_the_check_pass(account: Account) -> None:
+    account.hsms[STAGING].each(lambda users: users.update(crypto_user=Stored("crypto-user", ADMIN_PASSWORD, mfa=True)))
+    own = account.store("own", OF_STAGING)
+    account.run(f"config set cluster.staging.passwords.billing {own}")
+    check = f"sync check {STAGING} --require-keys"
+    for _ in range(2):
+        advice = re.findall(r"hsmctl (config set .*)", account.run(check).out)[0]
+        account.run(advice.replace("USER", "billing").replace(PASSWORD_SOURCE, own))
+    assert account.run(check).code == ExitCode.OK
+    assert account.check(CLUSTER).code == ExitCode.OK
+
+
+def test_a_secret_that_another_cluster_names_by_its_arn_is_shared(account: Account) -> None:
+    arn = "arn:aws:secretsmanager:us-east-1:111122223333:secret:billing-a1B2c3"
+    account.run(f"config set passwords.billing secretsmanager:{arn}")
+    places = account.hsmctl(account.context).use(PasswordPlaces)
+    assert not places.sole_use(account.plane.held[STAGING], "billing", "secretsmanager:billing").holds
 
 
 def test_a_command_that_takes_an_mfa_key_advises_it(account: Account) -> None:

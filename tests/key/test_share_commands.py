@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 from support.command_run import hsmctl
+from support.host.memory_clients import MemoryConsoles
 from support.world import CLUSTER, HSMS, World, aws_context
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 
@@ -165,3 +168,17 @@ def test_a_degraded_hsm_does_not_stand_in_for_one_that_is_not_connected(tmp_path
     )
     world.consoles.cluster.connected.remove(HSMS[1])
     assert "connected to 2" in hsmctl(world, "key", "share", LABEL, "--with", "bob", folder=tmp_path).err
+
+
+def test_a_resumed_change_stays_on_the_named_host(tmp_path: Path) -> None:
+    world = cluster()
+    world.consoles = MemoryConsoles(world.consoles.cluster, "app1", "app2")
+    context = replace(
+        aws_context(), clients=tuple(ClientEntry(name=name, exec=("false",)) for name in ("app1", "app2"))
+    )
+    run = partial(hsmctl, world, context=context, folder=tmp_path)
+    run("key", "share", LABEL, "--with", "bob", "--client", "app2")
+    del world.journal.written[-2:]  # as if it was killed in its step
+    (operation,) = run("operation", "list", "-o", "name").out.split()
+    world.consoles.cluster.down["app2"] = Unreachable("app2", "no answer")
+    assert "app2: no answer" in run("operation", "resume", operation).err

@@ -15,12 +15,13 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.secret import SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClusterEntry
-from hsmctl.base.settings.hints import PASSWORD_SOURCE
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, ClusterSection
 from hsmctl.base.settings.typed import typed_source
 from hsmctl.base.text_format import counted, some
 from hsmctl.connection import is_stored
 from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.user import KMS_USER, HsmUser
+from hsmctl.password.history import source_text
 from hsmctl.password.places import PasswordPlaces, sources_by_user
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 
@@ -118,25 +119,23 @@ class UserSetup:
         self._draft.drop()
         says = f"The keys of {name} are only counted"
         is_decided = self._conversation.dialog.can_ask  # a script that lacks an option has not chosen anything
-        if self._inherits_password(name) or (is_decided and not self._has_own_place(name)):
+        if self._inherits_password(name) or is_decided:
             self._skipped.append(name)
+            if place := source_text(self._connection.checking_source(self._cluster.cluster_id, name)):
+                says += f", and this cluster does not read {place}"
         elif self._is_known(name):
             says += " now; the context keeps the place of its password"
         options = {} if self._conversation.dialog.can_ask else {"--password-source": Blank(f"{name}={PASSWORD_SOURCE}")}
         fix = Command("config setup", cluster=None, options=options)
         self._conversation.omit(says, fix)
 
-    def _has_own_place(self, name: str) -> bool:
-        """Whether counting a user would overwrite the only setting that says where its password is."""
-        key_user = self._connection.context_of(self._cluster).user
-        source = sources_by_user(key_user, self._own_settings()).get(name)
-        return is_stored(source) and not self._places.readers(self._cluster, name, source)
-
     def _count_only(self, name: str) -> None:
         """Save that no check of this cluster asks for a user's password, or logs in with an inherited one."""
         section = self._draft.section(self._cluster)
         if name == self._connection.context_of(self._cluster).user.lower():
             self._choose_other_user()
+        if section is None and is_stored(self._connection.checking_source(self._cluster.cluster_id, name)):
+            section = ClusterSection(self._cluster.cluster_id)  # so that the context keeps the place
         settings = self._places.count_only_settings(self._cluster.cluster_id, section, name)
         if is_stored(self._connection.checking_source(self._cluster.cluster_id, name)):
             settings |= self._places.settings(self._cluster, section, name, SourceKind.PROMPT)
