@@ -31,7 +31,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.commands.json_logs import log_as_json
 from hsmctl.status.commands.monitoring_files import print_container, print_cronjob, print_dashboard, print_rules
-from hsmctl.status.commands.status import GRACE_SECONDS, HOST, regions_of
+from hsmctl.status.commands.region_options import GRACE_SECONDS, HOST, region_readers
 from hsmctl.status.commands.systemd_units import CLOUDWATCH, check_publishing_interval, print_units
 from hsmctl.status.commands.targets import (
     ADDRESS,
@@ -304,7 +304,7 @@ def _collector(
     connection = session.connection
     return MetricsCollector(
         clock=connection.clock,
-        regions=regions_of(session, regions, contexts, options, clusters=clusters),
+        regions=region_readers(session, regions, contexts, options, clusters=clusters),
         environment=connection.context.environment,
         seconds=options.seconds + GRACE_SECONDS,
     )

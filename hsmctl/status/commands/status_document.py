@@ -1,0 +1,290 @@
+"""Builds the answer of `status`, which JSON shows as it is and `status_view.py` turns into text."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import TypeVar
+
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.evidence import Ok
+from hsmctl.base.text_format import counted, some
+from hsmctl.cli.suggestions import with_runnable_commands
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity
+from hsmctl.status.rules.status import ClusterStatus, exit_code
+from hsmctl.status.rules.unfinished import UnfinishedWork
+from hsmctl.status.status import RegionReader, RegionStatus
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    Clue,
+    EvidenceKind,
+    EvidenceLevel,
+    NextStep,
+)
+
+T = TypeVar("T")
+_NOT_ASKED = "Skipped users, quorum and trust anchors (add --host)"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StatusFindingRow:
+    """One statement about a cluster."""
+
+    topic: str
+    """state, hsm, zones, keys, users, kms, backup, reach, certificate, capacity, type, hold or operation."""
+    about: str | None
+    """The HSM, key store, certificate or limit it is about; null for the cluster itself."""
+    severity: str
+    """critical, unknown, warning, pending or ok."""
+    brief: str
+    says: str
+    grade: str | None
+    """How it is known; null if the finding is that something is unknown."""
+    at: datetime | None
+    """Time of the data, if it is not current."""
+    way_out: str | None
+    hsms: tuple[str, ...] = ()
+    """The HSMs on which a key or user is wrong, if they can be named."""
+    certainty: str | None = None
+    """How well these are known: certain, probable, candidates or unknown."""
+    since: datetime | None = None
+    """The earliest time at which it is known to have been wrong."""
+    effect: str | None = None
+    cause: str = Cause.NONE
+    """What kind of thing is wrong, such as missing, unhealthy or probe-failed; with cluster, topic and about it stays
+    the same while the problem lasts."""
+    suggestion: str | None = None
+    """What an operator may decide to do; for people."""
+    error: str | None = None
+    """Why it could not be read."""
+    evidence: tuple[Clue, ...] = ()
+    next_steps: tuple[NextStep, ...] = ()
+    caution: str | None = None
+    """What must not be done."""
+    part_of: int | None = None
+    """The position among the cluster's findings, from 0, of the one that it follows from."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterStatusRow:
+    """Status of one cluster."""
+
+    cluster_id: str
+    name: str | None
+    context: str | None
+    region: str
+    state: str
+    hsms_active: int
+    hsms_total: int
+    zones: Mapping[str, int]
+    """ACTIVE HSMs by zone."""
+    severity: str
+    """The worst of its findings."""
+    why: str
+    """The sentence of the worst finding."""
+    findings: tuple[StatusFindingRow, ...]
+    """Worst first."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnreadRegionRow:
+    """A region that could not be read."""
+
+    place: str
+    why: str
+    hint: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnfinishedRow:
+    """An interrupted operation that is on none of the listed clusters, or what a drill left."""
+
+    about: str
+    """The id of the operation, or of the drill's temporary cluster."""
+    state: str
+    """interrupted, left-behind, or unknown if it could not be read."""
+    severity: str
+    context: str | None
+    region: str
+    says: str
+    since: datetime | None
+    way_out: str | None
+    """The command that resumes or removes it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StatusShown:
+    """Status of clusters, worst first."""
+
+    severity: str
+    says: str
+    exit: int
+    counts: Mapping[str, int]
+    """Findings by severity."""
+    clusters: tuple[ClusterStatusRow, ...]
+    unread: tuple[UnreadRegionRow, ...]
+    """Regions that could not be listed."""
+    not_asked: str | None = None
+    """What this run did not ask, and what asks it; null without a cluster."""
+    unfinished: tuple[UnfinishedRow, ...] = ()
+
+
+def status_document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
+    """Convert the answers of the regions for output; `host` says whether client hosts were asked."""
+    statuses: list[tuple[RegionReader, ClusterStatus]] = []
+    unfinished: list[UnfinishedRow] = []
+    for result in results:
+        if isinstance(result.outcome, Ok):
+            statuses += [(result.region, status) for status in result.outcome.value]
+        unfinished += [
+            _with_region_commands(result.region, _unfinished_row(result.region, work)) for work in result.unfinished
+        ]
+    statuses.sort(key=lambda pair: pair[1].severity.rank)
+    errors = [result.error for result in results if result.error]
+    unread = tuple(
+        UnreadRegionRow(
+            place=str(result.region),
+            why=str(result.error),
+            hint=_with_region_commands(result.region, result.error.hint) or None,
+        )
+        for result in results
+        if result.error
+    )
+    work_problems = [work.problem for result in results for work in result.unfinished]
+    findings = [*(finding for _, status in statuses for finding in status.findings), *work_problems]
+    severities = [finding.severity for finding in findings]
+    counts = {str(severity): severities.count(severity) for severity in StatusSeverity}
+    causes = Counter(finding.severity for finding in findings if finding.follows_from is None)
+    if unread:
+        severities.append(StatusSeverity.UNKNOWN)
+    not_asked = None
+    if host and len(statuses) == 1:
+        ((region, status),) = statuses
+        check = _with_region_commands(region, Command("sync check", cluster=status.cluster.cluster_id))
+        not_asked = "Skipped key values and attributes (run " + check + ")"
+    elif host and statuses:
+        not_asked = "Skipped key values and attributes (run a sync check of each cluster)"
+    elif statuses:
+        not_asked = _NOT_ASKED
+    if not_asked and (unchecked := _unchecked_hosts_note(statuses)):
+        not_asked += ". " + unchecked
+    return StatusShown(
+        severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
+        says=_summary(causes, len(statuses), [region.place for region in unread], errors),
+        exit=exit_code([status for _, status in statuses], errors, work_problems),
+        counts=counts,
+        clusters=tuple(_with_region_commands(region, _cluster_row(region, status)) for region, status in statuses),
+        unread=unread,
+        not_asked=not_asked,
+        unfinished=tuple(unfinished),
+    )
+
+
+def _unchecked_hosts_note(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -> str:
+    """The sentence about the client hosts that were not tried, unless --host covers them: it reads one a cluster."""
+    hosts: set[tuple[str, str]] = set()
+    checks = []
+    for region, status in statuses:
+        if status.facts and len(status.facts.client_hosts) > 1 and status.facts.unchecked_hosts:
+            hosts.update((region.context, name) for name in status.facts.unchecked_hosts)
+            checks.append(_with_region_commands(region, Command("client check", cluster=status.cluster.cluster_id)))
+    if not checks:
+        return ""
+    step = checks[0] if len(checks) == 1 else "a client check of each cluster"
+    return f"Did not check {counted(len(hosts), 'client host')} (run " + step + ")"
+
+
+def _with_region_commands(region: RegionReader, row: T) -> T:
+    """The row with commands for its own context and region; one answer may cover several."""
+    if region.shell_context is None:
+        return row
+    return with_runnable_commands(row, region.shell_context, None)
+
+
+def _unfinished_row(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow:
+    return UnfinishedRow(
+        about=work.problem.about,
+        state=work.state,
+        severity=work.problem.severity,
+        context=region.context or None,
+        region=region.name,
+        says=work.problem.says,
+        since=work.problem.as_of,
+        way_out=str(work.problem.remedy.fix) or None,
+    )
+
+
+def _summary(
+    counts: Counter[StatusSeverity], clusters: int, unread: Sequence[str], errors: Sequence[HsmctlError]
+) -> str:
+    """`1 critical problem, 2 warnings in 3 clusters`, or that there are no problems; then the unreadable regions."""
+    nouns = {
+        StatusSeverity.CRITICAL: "critical problem",
+        StatusSeverity.WARNING: "warning",
+        StatusSeverity.UNKNOWN: "unknown result",
+        StatusSeverity.PENDING: "pending change",
+    }
+    sentences = []
+    if unread:
+        only_not_found = all(isinstance(error, Conflict) for error in errors)
+        action = "find the cluster in" if only_not_found else "read"
+        sentences.append(f"Could not {action} {some(unread)}")
+    problems = ", ".join(counted(counts[severity], noun) for severity, noun in nouns.items() if counts[severity])
+    if clusters:
+        sentences.append(f"{problems or 'No problems'} in {counted(clusters, 'cluster')}")
+    elif problems:
+        sentences.append(problems)
+    return ". ".join(sentences) or "No clusters found"
+
+
+def _cluster_row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
+    cluster = status.cluster
+    positions: dict[Hashable, int] = {finding.identity: position for position, finding in enumerate(status.findings)}
+    return ClusterStatusRow(
+        cluster_id=cluster.cluster_id,
+        name=cluster.tags.get("Name"),
+        context=region.context or None,
+        region=cluster.region,
+        state=cluster.state,
+        hsms_active=len(cluster.active_hsms),
+        hsms_total=len(cluster.hsms),
+        zones={zone: sum(hsm in cluster.active_hsms for hsm in hsms) for zone, hsms in cluster.hsms_by_zone().items()},
+        severity=status.severity,
+        why=status.findings[0].says,
+        findings=tuple(
+            replace(_finding_row(finding), part_of=positions.get(finding.follows_from)) for finding in status.findings
+        ),
+    )
+
+
+def _finding_row(finding: Problem) -> StatusFindingRow:
+    row = StatusFindingRow(
+        topic=finding.topic,
+        about=finding.about or None,
+        severity=finding.severity,
+        brief=finding.brief,
+        says=finding.says,
+        grade=finding.grade,
+        at=finding.as_of,
+        way_out=str(finding.remedy.fix) or None,
+        cause=finding.cause,
+        suggestion=str(finding.remedy.suggestion) or None,
+        error=str(finding.error) if finding.error else None,
+        next_steps=finding.remedy.steps,
+    )
+    details = finding.sync_finding
+    if details is None:
+        return row
+    if details.kind is EvidenceKind.CONNECTION and details.name == EvidenceLevel.CONTROL:
+        row = replace(row, error=details.says)
+    return replace(
+        row,
+        hsms=details.hsms,
+        certainty=details.certainty,
+        since=details.since,
+        effect=details.effect or None,
+        evidence=details.clues,
+        caution=details.caution or None,
+    )

@@ -1,0 +1,315 @@
+"""Shows the answer of `status` as text for people and as a result for monitoring systems."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime
+from typing import NamedTuple
+
+from hsmctl.base.cluster_names import ClusterNames
+from hsmctl.base.command import Command, parts_of
+from hsmctl.base.evidence import Grade
+from hsmctl.base.fix import Fix
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age
+from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
+from hsmctl.cli.table import Column, table
+from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.status.commands.status_document import ClusterStatusRow, StatusFindingRow, StatusShown, UnfinishedRow
+from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
+from hsmctl.sync.commands.finding_text import all_notes, current_steps, further_keys_note, short_notes
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    USER_METRIC,
+    minute,
+)
+
+_MAX_NAMED = 5
+"""Most problems to name in a monitoring line, beside unfinished work."""
+_TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
+_TITLES = {StatusTopic.REACH: "NETWORK"}
+_UNREAD_SUBJECTS = {"health": "HSM health", "control": "key counts", "reach": "network access"}
+
+
+def _finding_symbol(row: StatusFindingRow) -> Mark:
+    grade = None
+    if row.grade:
+        grade = Grade(row.grade)
+    return StatusSeverity(row.severity).graded_mark(grade)
+
+
+class _ClusterFinding(NamedTuple):
+    cluster: ClusterStatusRow
+    finding: StatusFindingRow
+
+
+def _all_findings(shown: StatusShown) -> list[_ClusterFinding]:
+    return [_ClusterFinding(cluster, finding) for cluster in shown.clusters for finding in cluster.findings]
+
+
+def _is_noteworthy(finding: StatusFindingRow) -> bool:
+    return finding.severity != StatusSeverity.OK or finding.cause == Cause.PARKED
+
+
+def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
+    sign = StatusSeverity(shown.severity).mark
+    listed = [row for row in _all_findings(shown) if page.wide or _is_noteworthy(row.finding)]
+    if shown.severity == StatusSeverity.OK and shown.not_asked and not listed:
+        yield f"{sign.glyph} {shown.says}. {shown.not_asked}."
+        return
+    yield f"{sign.glyph} {shown.says}"
+    if shown.clusters:
+        yield ""
+        yield from _cluster_table(shown.clusters, page)
+    if page.wide and listed:
+        yield ""
+        yield from _finding_table(listed, page, alone=len(shown.clusters) == 1)
+    if problems := list(_problem_texts(shown, page)):
+        yield ""
+        yield from problem_lines(problems)
+    if shown.not_asked:
+        yield ""
+        yield shown.not_asked
+    if not page.wide and any(row.finding.evidence or row.finding.next_steps for row in listed):
+        yield MORE_IN_WIDE
+
+
+def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
+    """One problem for each cause. The table above has the ids, so a name need only be unique there."""
+    names = ClusterNames({row.cluster_id: row.name or "" for row in shown.clusters}, is_complete=True)
+    for cluster in shown.clusters:
+        for findings in _group_by_cause(cluster, wide=page.wide):
+            yield replace(_problem_text(findings, page), places=(names.short(cluster.cluster_id),))
+    for work in shown.unfinished:
+        says = work.says
+        if work.since:
+            says += f", {age(page.now, work.since)} ago"
+        yield ProblemText(mark=StatusSeverity(work.severity).mark, says=says, steps=(_split_advice(work.way_out),))
+    for region in shown.unread:
+        yield ProblemText(
+            mark=Mark.UNREADABLE, places=(region.place,), says=region.why, steps=(_split_advice(region.hint),)
+        )
+
+
+def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[StatusFindingRow]]:
+    """The noteworthy findings of a cluster; each group begins with the one that stands for it."""
+    groups: dict[Hashable, list[StatusFindingRow]] = {}
+    for finding in filter(_is_noteworthy, cluster.findings):
+        first = finding if finding.part_of is None else cluster.findings[finding.part_of]
+        cause: Hashable = first
+        if first.error:
+            cause = first.error
+        elif _lacks_metrics(first):
+            cause = (Cause.NO_METRIC, first.severity)
+        elif _is_missing_key(first) and not wide:
+            cause = (first.severity, first.hsms, first.certainty)
+        groups.setdefault(cause, []).append(finding)
+    return [sorted(group, key=lambda finding: finding.part_of is not None) for group in groups.values()]
+
+
+def _lacks_metrics(finding: StatusFindingRow) -> bool:
+    lacks_count = finding.cause == Cause.NOT_SEEN and finding.about in (KEY_METRIC, USER_METRIC) and not finding.hsms
+    return lacks_count or finding.cause == Cause.NO_METRIC
+
+
+def _is_missing_key(finding: StatusFindingRow) -> bool:
+    return finding.topic == StatusTopic.KEYS and finding.cause == Cause.MISSING and bool(finding.hsms)
+
+
+def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemText:
+    """The findings that have one cause."""
+    first, *others = findings
+    says = first.says + _times_note(first, page.now)
+    notes = []
+    if first.error:
+        *subjects, last = dict.fromkeys(_UNREAD_SUBJECTS.get(row.about or "", row.about or "") for row in findings)
+        if subjects:
+            says = f"{', '.join(subjects)} and {last} are unknown: {first.error}"
+    elif _is_missing_key(first):
+        notes.append(further_keys_note([other.about or "" for other in others if other.part_of is None]))
+        notes += dict.fromkeys(f"Also, {other.says}." for other in others if other.part_of is not None)
+    else:
+        notes += dict.fromkeys(f"Also, {other.says}." for other in others if other.says != first.says)
+    if page.wide:
+        notes += all_notes(first.evidence, first.effect, first.caution, first.next_steps)
+    elif first.at and not first.hsms:  # stored evidence may be about an HSM that was removed since
+        notes += short_notes((), first.effect, first.caution)
+    else:
+        notes += short_notes(first.evidence, first.effect, first.caution)
+    steps = current_steps(first.next_steps) or (_split_advice(first.suggestion or first.way_out),)
+    return ProblemText(mark=_finding_symbol(first), says=says, notes=tuple(notes), steps=steps)
+
+
+def _times_note(finding: StatusFindingRow, now: datetime) -> str:
+    """Since when it is so, and how old that knowledge is, unless its sentence says that."""
+    times = []
+    if finding.since:
+        times.append(f"since {minute(finding.since)}")
+    if finding.at and finding.cause == Cause.HELD:
+        times.append(f"since {minute(finding.at)}")
+    elif finding.at and finding.cause != Cause.TOO_OLD and finding.brief != "unresolved":
+        times.append(f"seen {age(now, finding.at)} ago")
+    if not times:
+        return ""
+    return f" ({', '.join(times)})"
+
+
+def _split_advice(advice: str | None) -> Fix:
+    """The advice of a document, with the command at its end apart from its sentence."""
+    *sentence, last = parts_of(advice or "")
+    if isinstance(last, Command) and sentence[-1:] == [": "]:
+        return Fix(command=last, says="".join(sentence[:-1]))
+    return Fix(says=advice or "")
+
+
+def _cluster_table(rows: Sequence[ClusterStatusRow], page: Page) -> list[str]:
+    columns: tuple[Column[ClusterStatusRow], ...] = (
+        Column(title="", cell=lambda row: _cluster_symbol(row).glyph),
+        Column(title="CLUSTER", cell=lambda row: row.cluster_id, shrinks=True),
+        Column(title="NAME", cell=lambda row: row.name or ""),
+        Column(title="CONTEXT", cell=lambda row: row.context or ""),
+        Column(title="REGION", cell=lambda row: row.region, wide=len({row.region for row in rows}) < 2),
+        Column(title="STATE", cell=_state_cell),
+        Column(title="HSMS", cell=_hsms_cell),
+        *(Column(title=_TITLES.get(topic, topic.upper()), cell=_topic_cell(topic)) for topic in _TOPIC_COLUMNS),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+def _state_cell(row: ClusterStatusRow) -> str:
+    if any(finding.cause == Cause.PARKED for finding in row.findings):
+        return Cause.PARKED.upper()
+    return row.state.upper()
+
+
+def _hsms_cell(row: ClusterStatusRow) -> str:
+    """Active and all HSMs, then active HSMs per zone by the zone's last letter: `3/3 a:1 b:1 c:1`."""
+    zones = [f"{zone[-1:]}:{count}" for zone, count in row.zones.items()]
+    return " ".join([f"{row.hsms_active}/{row.hsms_total}", *zones])
+
+
+def _topic_cell(topic: StatusTopic) -> Callable[[ClusterStatusRow], str]:
+    """Cell with the worst finding about a topic, in a few words."""
+
+    def cell(row: ClusterStatusRow) -> str:
+        worst = next((finding for finding in row.findings if finding.topic == topic), None)
+        if worst is None:
+            return "–"
+        if topic in (StatusTopic.REACH, StatusTopic.KMS) and worst.severity == StatusSeverity.OK:
+            return _finding_symbol(worst).glyph
+        return f"{_finding_symbol(worst).glyph} {worst.brief}"
+
+    return cell
+
+
+def _cluster_symbol(row: ClusterStatusRow) -> Mark:
+    return StatusSeverity(row.severity).mark
+
+
+def _finding_table(rows: Sequence[_ClusterFinding], page: Page, *, alone: bool) -> list[str]:
+    """The table of findings; it does not name the cluster if that is `alone`."""
+
+    def cluster_cell(row: _ClusterFinding) -> str:
+        return "" if alone else row.cluster.cluster_id
+
+    def age_cell(row: _ClusterFinding) -> str:
+        if row.finding.at is None:
+            return ""
+        return age(page.now, row.finding.at)
+
+    columns: tuple[Column[_ClusterFinding], ...] = (
+        Column(title="", cell=lambda row: _finding_symbol(row.finding).glyph),
+        Column(title="CLUSTER", cell=cluster_cell, shrinks=True),
+        Column(title="TOPIC", cell=lambda row: row.finding.topic),
+        Column(title="EVIDENCE", cell=lambda row: row.finding.grade or "–", wide=True),
+        Column(title="AGE", cell=age_cell, right=True),
+        Column(title="DETAILS", cell=lambda row: _sentence_with_date(row.finding)),
+    )
+    return table(columns, rows, wide=page.wide, width=page.width)
+
+
+def _monitoring_result(shown: StatusShown) -> Check:
+    """Result for monitoring; only critical comes before unknown."""
+    figures = {
+        "clusters": len(shown.clusters),
+        "hsms_active": sum(row.hsms_active for row in shown.clusters),
+        "hsms": sum(row.hsms_total for row in shown.clusters),
+        **{severity: shown.counts[severity] for severity in ("critical", "warning", "unknown")},
+    }
+    cases = [_case(cluster, finding) for cluster, finding in _all_findings(shown)]
+    cases += [_work_case(work) for work in shown.unfinished]
+    cases += [Case(labels={"place": region.place}, level=Level.UNKNOWN, says=region.why) for region in shown.unread]
+    return Check(level=StatusSeverity(shown.severity).level, says=_monitoring_line(shown), figures=figures, cases=cases)
+
+
+def _monitoring_line(shown: StatusShown) -> str:
+    """The summary, the first problems, and all unfinished work."""
+    problems = []
+    unfinished = []
+    for cluster, finding in _all_findings(shown):
+        text = f"{cluster.name or cluster.cluster_id}: {_sentence_with_command(finding)}"
+        if finding.cause == Cause.INTERRUPTED:
+            unfinished.append(text)
+        elif finding.severity not in (StatusSeverity.OK, StatusSeverity.PENDING):
+            problems.append(text)
+    problems += [f"{region.place}: {region.why}" for region in shown.unread]
+    unfinished += map(_work_says, shown.unfinished)
+
+    details = [*problems[:_MAX_NAMED], *unfinished]
+    if len(problems) > _MAX_NAMED:
+        details.append(f"and {len(problems) - _MAX_NAMED} more")
+    line = shown.says
+    if details:
+        line += ": " + "; ".join(details)
+    if shown.not_asked:
+        line += f". {shown.not_asked}"
+    return line
+
+
+def _case(row: ClusterStatusRow, finding: StatusFindingRow) -> Case:
+    labels = {"cluster": row.cluster_id, "region": row.region, "topic": finding.topic, "about": finding.about or ""}
+    if row.context:
+        labels["context"] = row.context
+    return Case(labels=labels, level=StatusSeverity(finding.severity).level, says=_sentence_with_command(finding))
+
+
+def _sentence_with_date(finding: StatusFindingRow) -> str:
+    if finding.since:
+        return f"{finding.says}, since {minute(finding.since)}"
+    return finding.says
+
+
+def _sentence_with_command(finding: StatusFindingRow) -> str:
+    if finding.certainty and finding.way_out:
+        return f"{_sentence_with_date(finding)}, next: {finding.way_out}"
+    if finding.cause == Cause.INTERRUPTED:
+        return f"{finding.says}: {finding.way_out}"
+    return finding.says
+
+
+def _work_says(work: UnfinishedRow) -> str:
+    if work.way_out:
+        return f"{work.says}: {work.way_out}"
+    return work.says
+
+
+def _work_case(work: UnfinishedRow) -> Case:
+    labels = {"cluster": "", "region": work.region, "topic": str(StatusTopic.OPERATION), "about": work.about}
+    if work.context:
+        labels["context"] = work.context
+    return Case(labels=labels, level=StatusSeverity(work.severity).level, says=_work_says(work))
+
+
+def _troubled_cluster_ids(shown: StatusShown) -> list[str]:
+    return [row.cluster_id for row in shown.clusters if row.severity != StatusSeverity.OK]
+
+
+VIEW: View[StatusShown] = View(
+    schema="status@1",
+    document=StatusShown,
+    lines=_lines,
+    names=_troubled_cluster_ids,
+    items=lambda shown: shown.clusters,
+    check=_monitoring_result,
+)
