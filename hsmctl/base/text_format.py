@@ -5,18 +5,29 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 
-_AGES = ((86_400, "d"), (3_600, "h"), (60, "min"))
 _LABEL = 64
 _WORD = 480
 """Longer than any URI with a label that CloudHSM accepts (127 bytes)."""
 
 
+def duration(span: timedelta) -> str:
+    """Format a length of time: `40 min`, `30 h`, `3 d`. Days begin at 48 hours, to tell 30 h from a limit of 26 h."""
+    minutes = span // timedelta(minutes=1)
+    if minutes < 60:
+        return f"{minutes} min"
+    if minutes < 48 * 60:
+        return f"{minutes // 60} h"
+    return f"{span.days} d"
+
+
 def age(now: datetime, then: datetime | None) -> str:
-    """The time since `then`: `12 s`, `5 min`, `4 h`, `3 d`; a dash for None."""
+    """Format the time since `then` as a `duration`, in seconds during the first minute. None gives a dash."""
     if then is None:
         return "–"
     seconds = max(0, int((now - then).total_seconds()))
-    return next((f"{seconds // size} {unit}" for size, unit in _AGES if seconds >= size), f"{seconds} s")
+    if seconds < 60:
+        return f"{seconds} s"
+    return duration(now - then)
 
 
 def instant(moment: datetime | None) -> str:

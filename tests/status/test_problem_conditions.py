@@ -17,6 +17,7 @@ from hsmctl.base.errors import TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import duration
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.rules.finding import NetVerdict
@@ -37,7 +38,7 @@ from hsmctl.status.rules.metrics import (
     families,
     finding_families,
 )
-from hsmctl.status.rules.problem import Cause, Measurement, PathFault, Problem, Remedy, StatusSeverity, StatusTopic, age
+from hsmctl.status.rules.problem import Cause, Measurement, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.status.rules.region_problems import of_unread_region
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.rules.sync_findings import of_coverage, of_last_check, of_open_problems
@@ -192,7 +193,9 @@ def test_unread_backups_park_nothing_and_counts_are_no_list_of_users():
 
 
 def test_words_and_signs_at_their_edges():
-    assert (age(timedelta(minutes=59)), age(timedelta(minutes=60))) == ("59 min", "1 h")
+    assert (duration(timedelta(minutes=59)), duration(timedelta(minutes=60))) == ("59 min", "1 h")
+    assert duration(timedelta(hours=47)) == "47 h"
+    assert duration(timedelta(hours=48)) == "2 d"
     assert StatusSeverity.OK.graded_mark(None) is Mark.REPORTED
     assert of_unread_region(ERROR, "prod/eu").says == "could not be read: AWS: no answer"
     assert replace(PROBLEM, remedy=Remedy(fix=Fix(says="fix"), suggestion=Fix(says="buy"))).next_step.says == "buy"

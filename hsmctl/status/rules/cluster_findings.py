@@ -10,13 +10,13 @@ from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import value_or
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import counted
+from hsmctl.base.text_format import counted, duration
 from hsmctl.cluster.rules.intended_size import IntendedSize, active_zones
 from hsmctl.cluster.rules.offline_ca import continuation
 from hsmctl.cluster.rules.parking import Parking
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, age
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 
 HSM1 = "hsm1.medium"
 HSM1_ENDS = datetime(2026, 3, 31, tzinfo=UTC)
@@ -215,7 +215,7 @@ def of_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:
             yield _of_hsm1(cluster, now)
     elif now < cluster.rollback_until:
         migrated = sum(hsm.hsm_type != HSM1 for hsm in cluster.hsms)
-        time_left = age(cluster.rollback_until - now)
+        time_left = duration(cluster.rollback_until - now)
         yield Problem(
             topic=StatusTopic.TYPE,
             severity=StatusSeverity.WARNING,

@@ -12,6 +12,7 @@ from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import Fix
+from hsmctl.base.text_format import duration
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, checked, new_backup_fix
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_failure
@@ -19,7 +20,7 @@ from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.asymmetric_keys import AsymmetricKeys, count_asymmetric
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
-from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic, age, of_error
+from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic, of_error
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import FULL, HSMS, SESSIONS, is_nearly_full, limits
 
@@ -118,11 +119,12 @@ def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]
     seconds = None
     if backup_check.age:
         seconds = backup_check.age.total_seconds()
+    backup_age = duration(backup_check.age or timedelta())
     finding = Problem(
         topic=StatusTopic.BACKUP,
         severity=StatusSeverity.OK,
-        brief=age(backup_check.age),
-        says=f"the newest backup is {age(backup_check.age)} old",
+        brief=backup_age,
+        says=f"the newest backup is {backup_age} old",
         as_of=created,
         measurement=Measurement(timestamp=created, value=seconds),
     )
@@ -134,7 +136,7 @@ def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]
     if backup_check.freshness is Freshness.FRESH:
         yield finding
     elif backup_check.freshness is Freshness.OLD:
-        yield replace(problem, cause=Cause.TOO_OLD, says=f"{finding.says} (maximum {age(oldest_allowed)})")
+        yield replace(problem, cause=Cause.TOO_OLD, says=f"{finding.says} (maximum {duration(oldest_allowed)})")
     elif backup_check.freshness is Freshness.NONE:
         yield replace(problem, cause=Cause.MISSING, brief="no backup", says="there is no READY backup")
     elif facts.cluster.source_backup_id and facts.cluster.active_hsms:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -257,13 +257,3 @@ def ranked(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     for problem in sorted(problems, key=lambda problem: problem.severity.rank):
         by_identity.setdefault(problem.identity, problem)
     return tuple(by_identity.values())
-
-
-def age(time: timedelta | None) -> str:
-    """`40 min`, `5 h`, `3 d`."""
-    minutes = int((time or timedelta()).total_seconds() // 60)
-    if minutes < 60:
-        return f"{minutes} min"
-    if minutes < 48 * 60:
-        return f"{minutes // 60} h"
-    return f"{minutes // (24 * 60)} d"

@@ -11,7 +11,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.evidence import Grade, Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import brief as shortened
-from hsmctl.base.text_format import counted, some
+from hsmctl.base.text_format import counted, duration, some
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.user import Trouble
 from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
@@ -19,7 +19,7 @@ from hsmctl.state.rules.observation import Method, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, Standing
 from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic, age
+from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     GONE,
@@ -312,7 +312,7 @@ def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
         severity=StatusSeverity.CRITICAL,
         cause=Cause.CHECK_FAILED,
         brief="unresolved",
-        says=f"{stored.says} (unresolved, last seen {age(facts.at - min(seen_at, facts.at))} ago)",
+        says=f"{stored.says} (unresolved, last seen {duration(facts.at - min(seen_at, facts.at))} ago)",
         about=" ".join(stored.subject).strip(),
         discriminator=stored.problem_id,
         as_of=seen_at,
