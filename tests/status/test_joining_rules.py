@@ -76,8 +76,8 @@ def subjects(*known, **more):
 def test_identity_does_not_depend_on_words_and_the_worse_of_two_is_kept():
     milder = replace(LACKS, severity=StatusSeverity.WARNING, says="other words")
     assert ranked([milder, LACKS]) == (LACKS,)
-    others = [{"cluster": three_hsms()}, {"where": "eu"}, {"topic": StatusTopic.USERS}, {"cause": Cause.DIFFERS}]
-    others += [{"about": "kek"}, {"part": 1}]
+    others = [{"cluster": three_hsms()}, {"location": "eu"}, {"topic": StatusTopic.USERS}, {"cause": Cause.DIFFERS}]
+    others += [{"about": "kek"}, {"discriminator": 1}]
     assert len(ranked([LACKS, *(replace(LACKS, **other) for other in others)])) == 7
 
 
