@@ -229,7 +229,7 @@ def test_shown_output_may_differ_only_in_ids_times_and_what_it_leaves_out(shown:
 def runs(block: list[tuple[str, str]]) -> bool:
     """Whether every command of the block is about the lab, or needs none."""
     ours = [line for line, _ in block if re.search("hsmctl(?!-lab/)", line)]
-    in_lab = all(re.search(r"--lab|hsmctl (lab|explain|integration guide|posture verify) ", line) for line in ours)
+    in_lab = all(re.search(r"--lab\b|hsmctl (lab|explain|integration guide|posture verify) ", line) for line in ours)
     return bool(ours) and in_lab and not any(map(TAKES_DOWN.search, ours))
 
 
