@@ -267,9 +267,7 @@ def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
     certificates = token.objects.find({"class": 1})
     warnings = []
     for other in certificates:
-        # CloudHSM allows only ten reads a second, so the certificates with another key's id are not read.
-        has_other_id = named.identity.key_id and other.identity.key_id not in (b"", named.identity.key_id)
-        if other == named or has_other_id:
+        if other == named:
             continue
         other_der = token.objects.values(other).get("value", b"")
         if certified_key(other_der) != public_key:

@@ -16,6 +16,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _COUNT_SECONDS = 2.0
 """A listing that takes longer never waits for CloudWatch."""
+_GRACE_SECONDS = 0.3
+"""The longest that a faster one waits."""
 
 
 class CountGapWarnings(Service):
@@ -28,7 +30,7 @@ class CountGapWarnings(Service):
         reading = FanOut([cluster_id], self._read_warnings, self.clock)
 
         def warnings() -> tuple[str, ...]:
-            for _, outcome in reading.outcomes(deadline):
+            for _, outcome in reading.outcomes(min(deadline, self.clock.monotonic() + _GRACE_SECONDS)):
                 if isinstance(outcome, Ok):
                     return outcome.value
             return ()

@@ -178,9 +178,14 @@ class _Search:
         return self._service.use(PasswordPlaces).missing_place_command(self._cluster.cluster_id, *users)
 
     def _may_hide_loss(self, evidence: ClusterEvidence) -> bool:
-        """Counts vouch for keys that nobody lists only while they are equal and no key comes or goes."""
+        """Whether to warn of keys that nobody lists. Two that are on different HSMs leave the counts equal.
+
+        If no further password would help, counts that are equal while no key comes or goes have to be enough.
+        """
         if evidence.key_scope and evidence.key_scope.complete:
             return False
+        if evidence.key_scope and {*evidence.unlisted_owners} - {KMS_USER}:
+            return True
         counts = {sample.value for samples in evidence.series.get(KEY_METRIC, {}).values() for sample in samples}
         if len(counts) != 1:
             return True

@@ -13,7 +13,7 @@ from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, check_may_write, keys
 from hsmctl.base.settings.entries import ClusterEntry
-from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.loader import read
 from hsmctl.base.settings.typed import typed_source
 
@@ -64,7 +64,8 @@ def config(path, line):
         ("unset regoin", "did you mean region?"),
         ("unset clients.ap1", "did you mean app1?"),
         ("unset clients.app1.host", "needs host"),
-        *((shlex.join(commands_in(hint)[0].words[1:]), "placeholder") for hint in (ADD_CLIENT, ADD_CRYPTO_USER)),
+        (shlex.join(commands_in(ADD_CLIENT)[0].words[1:]), "placeholder"),
+        ("set user USER password secretsmanager:NAME", "placeholder"),
     ],
 )
 def test_a_wrong_name_or_value_is_refused_and_the_file_stays(path, line, why):

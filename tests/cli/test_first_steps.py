@@ -27,7 +27,8 @@ NEED_HOST = ("status --no-reach", "sync check", "key list")
         (SAVED, ["net explain"], "config set clients.NAME.source INSTANCE"),
         (SOURCE, NEED_HOST, "hsmctl config setup"),
         (HOST, ["net explain"], "config set clients.app1.source INSTANCE"),
-        (HOST, ["sync check", "key list"], "config set user USER password "),
+        (HOST, ["sync check"], "config set user USER password "),
+        (HOST, ["key list"], "add a crypto user: hsmctl config setup"),
     ],
 )
 def test_the_next_setting_is_named(context, lines, advice) -> None:

@@ -83,3 +83,14 @@ def test_only_the_export_of_the_older_certificate_names_the_other(world):
     renewed = world.key("cert export www-renewed")
     assert renewed.out == Path("www-renewed.crt").read_text()
     assert "warning" not in renewed.err
+
+
+def test_a_renewed_certificate_with_another_id_is_named(world):
+    world.key("generate ec --label mail --id 71")
+    for label, days in (("mail", 2), ("mail-renewed", 365)):
+        world.key(f"selfsign mail --subject CN=mail --days {days} --out {label}.crt")
+        world.key(f"cert import {label}.crt --label {label} --key mail")
+    objects = world.real["alpha"].objects
+    (renewed,) = objects.find({"label": b"mail-renewed"})
+    objects.change(renewed, {"id": b"other"})
+    assert "hsmctl key cert export mail-renewed" in world.key("cert export mail").err

@@ -35,6 +35,7 @@ CASES = {
     "key seen again": (problem("keys", "missing", "2x30 stale"), None),
     "never checked": ({}, "HsmctlSyncCheckStopped"),
     "checks stopped": (dict.fromkeys(CHECKED, "0+60x10 600x110"), "HsmctlSyncCheckStopped"),
+    "only counted": ({f"hsmctl_count_only{{{CLUSTER}}}": "1x120"}, None),
     "one HSM": ({f'hsmctl_cluster_hsms{{{CLUSTER},state="active"}}': "1x120"}, None),
 }
 

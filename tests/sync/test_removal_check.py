@@ -600,3 +600,24 @@ def test_counts_that_can_miss_a_gap_have_no_tick_and_no_warning_if_all_keys_were
     assert "? no ACTIVE HSM stays behind" in out
     assert "? the remaining HSMs hold" in out
     assert "would be lost" not in out
+
+
+def test_equal_counts_on_a_quiet_cluster_do_not_vouch_for_unlisted_keys(world, stored):
+    add_bob(world)
+    world.estate.keys |= dict.fromkeys((A, B, C), (9.0,) * 30)
+    ran = planned(world, stored, f"hsm remove {SICK}")
+    assert ran.code == 0
+    assert re.search("warning: keys of bob .* config set .*passwords.bob", ran.out)
+
+
+@pytest.mark.parametrize(
+    ("last_count", "is_logged", "warns"), [(9.0, False, False), (10.0, False, True), (9.0, True, True)]
+)
+def test_the_keys_of_kms_get_the_warning_only_while_keys_come_or_go(world, stored, last_count, is_logged, warns):
+    for users in world.consoles.cluster.users.values():
+        users["kmsuser"] = users[USER]
+    world.estate.keys |= dict.fromkeys((A, B, C), (9.0, 9.0, last_count))
+    if is_logged:
+        made = AuditEntry(at=world.clock.now(), sequence=1, opcode="CN_GENERATE_KEY", code=0, response="", handles=(9,))
+        world.audit.logs[A] = [made]
+    assert ("warning: keys of kmsuser" in planned(world, stored, f"hsm remove {SICK}").out) is warns

@@ -133,7 +133,8 @@ def set_token_cluster(token: str = NAME) -> str:
 
 
 ADD_CLIENT = "add a client host: " + set_client(NAME, host=HOST)
-ADD_CRYPTO_USER = "add a crypto user to the context: " + config_set({"user": USER, "password": PASSWORD_SOURCE})
+ADD_CRYPTO_USER = "add a crypto user: " + Command("config setup", cluster=None)
+"""The setup saves it for the cluster that has it; the context's own `user` would apply to every cluster."""
 SET_CUSTOMER_CA = "name the certificate of the customer CA: " + config_set({"customer_ca": FILE})
 SET_PRICE = "to see the amount: " + config_set({"price_per_hour": NUMBER})
 SET_HARDWARE_ROOTS = "give --aws-root FILE --manufacturer-root FILE, or name both files: " + config_set(

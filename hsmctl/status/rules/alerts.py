@@ -105,6 +105,7 @@ def rules_file(runbook: str, sync_max_age: float = 3600.0) -> str:
     unchecked = (
         'max without (state) (hsmctl_cluster_hsms{state="active"}) > 1'
         f" unless time() - hsmctl_last_key_check_time_seconds < {sync_max_age:.0f}"
+        " unless hsmctl_count_only"
         f" unless on (cluster) {_problems(_T.STATE, (Cause.RESTORE_TEST,))}"
     )
     lines += _rule("HsmctlSyncCheckStopped", unchecked, "15m", _S.WARNING)

@@ -103,6 +103,9 @@ def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily,
             "When every crypto user's keys were last listed, in Unix time.",
             _key_checks(regions),
         ),
+        _family(
+            "hsmctl_count_only", "A cluster whose keys are meant to be only counted; always 1.", _only_counted(regions)
+        ),
         *_link_families(regions),
     ]
     metrics += [_family(name, says, _figures(regions, topic)) for topic, (name, says) in _FIGURES.items()]
@@ -188,6 +191,12 @@ def _key_checks(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
     for labels, status in _clusters(regions):
         if listed_at := keys_listed_at(status):
             yield labels, listed_at.timestamp()
+
+
+def _only_counted(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _clusters(regions):
+        if status.facts and status.facts.is_only_counted:
+            yield labels, 1
 
 
 def _not_asked(regions: Iterable[RegionMetrics]) -> Iterator[Series]:

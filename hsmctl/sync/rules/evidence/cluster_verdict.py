@@ -268,6 +268,8 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
         parts.append(_count_surplus(on_hsms - listed))
     elif on_hsms is not None and on_hsms > listed:
         parts.append(f"the HSMs report {on_hsms:,} token keys; {on_hsms - listed:,} were only counted")
+        if on_hsms - listed <= _MOST_CERTIFICATES:
+            parts.append("that count may include stored certificates")
     complete = evidence.total in (None, listed) and on_hsms is not None and on_hsms <= listed
     return "; ".join(parts), complete and key_scope.complete and evidence.reaches_all
 
