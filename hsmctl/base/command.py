@@ -289,6 +289,17 @@ def advice_lines(label: str, text: str) -> list[str]:
     return lines
 
 
+def advice_in_one_line(text: str) -> str:
+    """Return advice for a format without lines: a clause that follows a command becomes a shell's comment."""
+    parts: list[str] = []
+    for part in parts_of(text):
+        if parts and isinstance(parts[-1], Command | AwsCommand) and (clause := _NEXT_CLAUSE.match(part)):
+            parts.append(" # " + part[clause.end() :])
+        else:
+            parts.append(part)
+    return joined("", parts)
+
+
 def change_commands(text: str, change: Callable[[Command], str]) -> str:
     """The text with each of its commands of hsmctl changed."""
     return joined("", (change(part) if isinstance(part, Command) else part for part in parts_of(text)))

@@ -245,7 +245,7 @@ def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
             words = [word for word in name.split("_") if not word.isdecimal()]
             yield f"  {' '.join(words)}  {value}"
     if change.next:
-        yield f"next: {change.next}"
+        yield from advice_lines("next: ", change.next)
 
 
 def _new_names(change: CompletedChange) -> list[str]:

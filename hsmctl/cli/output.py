@@ -137,7 +137,8 @@ class Output:
         """The document or text with commands that run as they are printed."""
         if type(document) is str:
             return document
-        return with_runnable_commands(document, self.shell_context(), self.cluster)
+        in_one_line = self.format in (Format.JSON, Format.JSONL, *VERDICTS)
+        return with_runnable_commands(document, self.shell_context(), self.cluster, in_one_line=in_one_line)
 
     @contextmanager
     def diverted(self, stream: BinaryIO) -> Iterator[None]:
@@ -215,7 +216,7 @@ class Output:
             message = f"{self.risk}. {message}"
         if self.format is Format.NAGIOS:
             if hint:
-                message += f" ({hint})"
+                message += f", next: {hint}"
             self._status(Level.UNKNOWN, message, {}, lab=lab)
             return Level.UNKNOWN
         if self.format in (Format.JSON, Format.JSONL):

@@ -8,22 +8,23 @@ from functools import cache
 from operator import is_
 from typing import Any, TypeVar, cast
 
-from hsmctl.base.command import Advice, ShellContext, for_cluster, in_context
+from hsmctl.base.command import Advice, ShellContext, advice_in_one_line, for_cluster, in_context
 
 T = TypeVar("T")
 _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
 
 
-def with_runnable_commands(document: T, context: ShellContext, cluster: str | None) -> T:
+def with_runnable_commands(document: T, context: ShellContext, cluster: str | None, *, in_one_line: bool = False) -> T:
     """The document or text with complete commands. A row's own `cluster_id` counts before `cluster`."""
-    return cast("T", _Completion(context).complete(document, cluster))
+    return cast("T", _Completion(context, in_one_line=in_one_line).complete(document, cluster))
 
 
 class _Completion:
     """One walk through a document. What its rows share, as thousands of paths share hops, is completed only once."""
 
-    def __init__(self, context: ShellContext) -> None:
+    def __init__(self, context: ShellContext, *, in_one_line: bool) -> None:
         self._context = context
+        self._in_one_line = in_one_line
         self._completed: defaultdict[str | None, dict[int, object]] = defaultdict(dict)
         """By cluster and `id` of the part; the document keeps its parts alive."""
 
@@ -37,7 +38,8 @@ class _Completion:
         if type(value) is dict:
             return {name: self.complete(element, cluster) for name, element in value.items()}
         if isinstance(value, Advice):
-            return in_context(for_cluster(value, cluster), self._context)
+            advice = in_context(for_cluster(value, cluster), self._context)
+            return advice_in_one_line(advice) if self._in_one_line else advice
         if not _field_names(value.__class__):
             return value
         row = self._complete_row(value, cluster)

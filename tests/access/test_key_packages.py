@@ -92,3 +92,9 @@ def test_key_operations_are_possible_only_where_the_library_has_loaded(world):
     lines = hsmctl(world, "client", "check").out.splitlines()
     assert "Key operations are possible on app2" in lines
     assert "Key operations are not possible on app1: the PKCS#11 library did not load: invalid ELF header" in lines
+
+
+def test_packages_that_cannot_be_loaded_lead_to_fapolicyd(world, tmp_path):
+    world.clients.python = lambda *_: world.clients.host_python
+    ran = hsmctl(world, "client", "fix", "app1", "--packages-only", "--wheels", str(tmp_path), folder=tmp_path)
+    assert "where fapolicyd runs" in ran.err

@@ -52,7 +52,7 @@ def test_each_error_has_its_exit_code_and_its_form_in_each_format(error: HsmctlE
 
     monitored = hsmctl(Failing(error), "sync", "check", "-onagios")
     assert (monitored.code, monitored.err) == (3, "")
-    assert monitored.out == "LAB SYNC UNKNOWN - a thing: a reason (a step)\n"
+    assert monitored.out == "LAB SYNC UNKNOWN - a thing: a reason, next: a step\n"
 
 
 def test_exit_codes_never_change() -> None:

@@ -8,8 +8,10 @@ from cryptography import x509
 from support.command_run import hsmctl
 from support.world import CLUSTER, World, three_hsms
 
+from hsmctl.access.io.client_certificate import ClientCertificates
 from hsmctl.aws.cluster import Certificates
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.cluster.io.certificate_chain import parse_certificate, verify_chain
 from hsmctl.cluster.io.certificate_rules import check_anchor
 from hsmctl.cluster.io.cluster_ca import issuing_ca
 from hsmctl.host.io.trusted_ca import check_trusted_ca
@@ -47,3 +49,15 @@ def test_the_audit_calls_it_weak(cluster):
     world = World()
     world.plane.held[CLUSTER] = cluster
     assert "weak signature (SHA-1)" in hsmctl(world, "posture", "check", "--rule", "CR-01").out
+
+
+def test_a_client_certificate_is_refused_for_its_hash(roots):
+    begins = x509.load_pem_x509_certificate(roots[0].encode()).not_valid_before_utc
+    with pytest.raises(Conflict, match="weak signature"):
+        ClientCertificates().check(roots[0], roots[:1], begins)
+
+
+def test_hardware_is_not_verified_by_it(roots):
+    root = parse_certificate("root", roots[0])
+    with pytest.raises(Denied, match="weak signature"):
+        verify_chain([root], root.certificate.not_valid_before_utc)

@@ -10,10 +10,11 @@ from support.key.key_token import TokenWorld
 from support.key.missing_keys import missing, report
 from support.world import three_hsms
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import Conflict, ExitCode
 from hsmctl.base.settings import Context
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.connection import Connection
+from hsmctl.key.copy import KeyCopy
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
 CLUSTER = three_hsms().cluster_id
@@ -91,3 +92,17 @@ def test_a_target_that_refuses_sha_256_for_oaep_gets_sha_1(world: ClusterWorld) 
     assert ran.code == ExitCode.OK, ran.err
     assert "could not unwrap RSA-OAEP with SHA-256; trying SHA-1" in ran.out + ran.err
     assert [key.identity.label for key in world.real["beta"].inventory().keys] == [b"data"]
+
+
+@pytest.mark.parametrize(("name", "label"), [("data", "data"), ("pkcs11:object=web;type=public", "web")])
+def test_the_label_is_checked_again_when_the_copy_is_made(world: ClusterWorld, name: str, label: str) -> None:
+    world.ok("key", "generate", "ec", "--label", "web")
+    world.real.mirror("gamma", "beta")
+    world.ok(*COPY[:2], name, *COPY[3:])
+    (copy,) = world.real["beta"].objects.find({"label": label.encode()})
+    world.real["beta"].objects.destroy(copy)
+    connection = world.hsmctl(world.context)
+    step = connection.operations.all()[-1].plan.steps[0]
+    report(connection.history, CLUSTER, missing(label))
+    with pytest.raises(Conflict, match=f"label {label} is in use by a missing key"):
+        list(connection.use(KeyCopy).runners[step.action].run(step, {}))

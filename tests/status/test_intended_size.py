@@ -193,3 +193,9 @@ def test_a_password_that_is_stored_by_hand_leads_to_the_check(shaped, tmp_path):
     world.run("sync", "check")
     (tmp_path / "password").write_text(PASSWORD)
     assert next_commands(world) == [f"sync check {CLUSTER}"]
+
+
+@pytest.mark.parametrize("hosts", [(), ("app1",)])
+def test_the_metrics_say_where_counts_are_enough(shaped, tmp_path, hosts):
+    shaped("count_only=true", hosts=hosts).run("metrics", "write", str(tmp_path / "hsmctl.prom"))
+    assert ("hsmctl_count_only{" in (tmp_path / "hsmctl.prom").read_text()) is (not hosts)

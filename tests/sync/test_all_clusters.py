@@ -13,6 +13,7 @@ from support.world import CLUSTER
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
@@ -90,13 +91,21 @@ def test_a_lost_key_counts_before_a_cluster_that_was_not_read(world, output, cod
     assert text in ran.out
 
 
-def test_a_cluster_that_hangs_costs_only_its_row(world):
+def test_a_cluster_that_hangs_costs_only_its_row(world, caplog):
     released = threading.Event()
-    world.run(*CHECK)  # imports are not to count towards the limit
-    world.consoles.on_open = lambda cluster_id: cluster_id == SECOND and released.wait(60)
+    waiting_thread = threading.current_thread()
+
+    def use_up_the_time(record):
+        if threading.current_thread() is waiting_thread and record.getMessage() == "1 of 2 answered":
+            world.clock.sleep(3600)
+
+    world.consoles.on_open = lambda cluster_id: cluster_id == SECOND and released.wait()
+    caplog.set_level("DEBUG", PROGRESS.name)
+    PROGRESS.addFilter(use_up_the_time)
     try:
-        assert verdicts(world, "--timeout", "3s") == {CLUSTER: "no difference seen", SECOND: "unknown"}
+        assert verdicts(world) == {CLUSTER: "no difference seen", SECOND: "unknown"}
     finally:
+        PROGRESS.removeFilter(use_up_the_time)
         released.set()
 
 

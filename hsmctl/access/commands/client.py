@@ -15,7 +15,7 @@ from hsmctl.access.client_steps import (
 )
 from hsmctl.access.key_packages import KeyOperations, KeyPackages
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, advice_lines
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
@@ -467,7 +467,7 @@ def _key_operations_lines(results: Sequence[KeyOperations]) -> Iterator[str]:
         elif not result.possible:
             yield f"Key operations are not possible on {result.host}: {result.says}"
         if result.fix:
-            yield "   next: " + result.fix
+            yield from advice_lines("   next: ", result.fix)
 
 
 def _is_covered_by_fix(fix: str | None) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import click
 
+from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.text_file import MIB, decoded, read_limited
 from hsmctl.cli.session import Session
@@ -52,7 +53,7 @@ def _lines(explanations: tuple[Explanation, ...], _: Page) -> Iterator[str]:
     for explanation in explanations:
         yield f"{explanation.found}  ({explanation.source}; {explanation.page})"
         yield f"  {explanation.means}"
-        yield f"  next: {explanation.next}"
+        yield from advice_lines("  next: ", explanation.next)
 
 
 VIEW: View[tuple[Explanation, ...]] = View(

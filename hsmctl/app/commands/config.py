@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 
 from hsmctl.app.commands.config_set import set_values, unset
+from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import Conflict, ExitCode, UsageError, explained
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_private
@@ -111,7 +112,7 @@ def _check_lines(checked: ConfigChecked, _: Page) -> Iterator[str]:
     for problem in checked.problems:
         yield f"{Mark.BAD.glyph} {f'line {problem.line}: ' if problem.line else ''}{problem.key}: {problem.why}"
         if problem.fix:
-            yield f"  next: {problem.fix}"
+            yield from advice_lines("  next: ", problem.fix)
 
 
 CHECK: View[ConfigChecked] = View(

@@ -11,7 +11,7 @@ import click
 from hsmctl.app.setup.dialog import Answers, Question
 from hsmctl.app.setup.service import Setup, SetupResult
 from hsmctl.base.alarm import alarm_paused
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, advice_lines
 from hsmctl.base.errors import Interrupted, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings.keys import parse_key
@@ -51,7 +51,8 @@ class TerminalDialog:
         """Print it."""
         self._out.say(f"{mark.glyph} " + text)
         if fix:
-            self._out.say("  next: " + fix)
+            for line in advice_lines("  next: ", fix):
+                self._out.say(line)
 
 
 @verb(
@@ -177,7 +178,7 @@ def _lines(result: SetupResult, _: Page) -> Iterator[str]:
     for mark, text, fix in result.outcome():
         yield f"{mark.glyph} " + text
         if fix:
-            yield "  next: " + fix
+            yield from advice_lines("  next: ", fix)
 
 
 SETUP: View[SetupResult] = View(

@@ -21,7 +21,7 @@ from hsmctl import __version__
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.aws.mfa_codes import MFA_CODES
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import SAME_CLUSTER, Command, advice_lines
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.extras import install_command, packages
 from hsmctl.base.findings import FindingLevel
@@ -376,7 +376,7 @@ def _assumption_lines(assumed: Sequence[CheckResult], page: Page) -> Iterator[st
         name = f"{each.level.mark.glyph} {each.what.removeprefix(_ASSUMPTION)}"
         yield from wrapped(name, each.says.split(), page.width, indent)
         if each.next_step:
-            yield f"{' ' * indent}next: {each.next_step}"
+            yield from advice_lines(" " * indent + "next: ", each.next_step)
     yield "Assumptions that only a change can test were skipped; see hsmctl help limits"
 
 

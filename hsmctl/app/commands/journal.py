@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from hsmctl.app.commands.team import BREAK_GLASS, REASON, machine_lines
 from hsmctl.app.team import JournalVerdict, Team
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Blank, Command, advice_lines
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
@@ -50,7 +50,7 @@ def _lines(verdict: JournalVerdict, page: Page) -> Iterator[str]:
     if verdict.problems:
         yield f"{Mark.BAD.glyph} {verdict.journal} is damaged"
         yield from (f"  {problem}" for problem in verdict.problems)
-        yield "next: " + _next_step(verdict)
+        yield from advice_lines("next: ", _next_step(verdict))
     else:
         found = "no new damage found" if verdict.accepted else "all hashes match"
         yield f"{Mark.REPORTED.glyph} {verdict.journal}: {counted(verdict.records, 'record')}, {found}"

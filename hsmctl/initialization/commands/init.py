@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from hsmctl.aws.cluster import Cluster, is_id
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import SAME_CLUSTER, Command, advice_lines
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import write_output
@@ -433,7 +433,7 @@ def _lines(row: InitializationRow, page: Page) -> Iterator[str]:
     yield f"{mark.glyph} {row.cluster_id} is {row.state.upper()}: {row.stage}"
     if row.critical:
         yield f"  {row.critical}"
-    yield f"  next: {row.next}"
+    yield from advice_lines("  next: ", row.next)
     yield ""
     submitted = ""
     if row.submitted_at:

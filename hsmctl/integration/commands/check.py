@@ -8,6 +8,7 @@ from textwrap import wrap
 
 import click
 
+from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.text_format import counted
@@ -72,7 +73,7 @@ def finding_lines(findings: Sequence[Finding], page: Page) -> Iterator[str]:
         )
         if each.fix not in told:
             told.add(each.fix)
-            yield f"    next: {each.fix}"
+            yield from advice_lines("    next: ", each.fix)
 
 
 def _findings(results: Sequence[IntegrationResult]) -> list[Finding]:

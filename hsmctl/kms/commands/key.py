@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import click
 
+from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.text_format import instant
 from hsmctl.cli.admin_options import AdminOptions, through
@@ -83,7 +84,8 @@ def _list_lines(found: KmsKeyList, page: Page) -> Iterator[str]:
     yield from table(columns, found.entries, wide=page.wide, width=page.width)
     for entry in found.entries:
         if entry.problem:
-            yield from ("", f"{entry.name}: {entry.problem}", f"  next: {entry.fix}")
+            yield from ("", f"{entry.name}: {entry.problem}")
+            yield from advice_lines("  next: ", entry.fix or "")
 
 
 def _usage_lines(found: KmsKeyUsage, page: Page) -> Iterator[str]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import click
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import SAME_CLUSTER, Command, advice_lines
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.plan import Precondition
@@ -178,7 +178,8 @@ def _list_lines(rows: tuple[KeyStoreRow, ...], page: Page) -> Iterator[str]:
     yield from table(columns, rows, wide=page.wide, width=page.width)
     for row in rows:
         if row.error:
-            yield from ("", f"{row.name}: {cause(row.error)}", f"  next: {row.next}")
+            yield from ("", f"{row.name}: {cause(row.error)}")
+            yield from advice_lines("  next: ", row.next or "")
 
 
 def _show_lines(shown: KeyStoreShown, page: Page) -> list[str]:
@@ -198,7 +199,10 @@ def _requirement_lines(rows: Sequence[RequirementRow], page: Page) -> Iterator[s
         yield f"{met} of {len(rows)} KMS requirements passed"
     for row in rows if page.wide else (row for row in rows if row.problem):
         yield f"{_MARKS[row.result].glyph} {row.problem or row.what}" + (f" [{row.grade}]" if page.wide else "")
-        yield from (f"    {line}" for line in (row.why, row.fix and f"next: {row.fix}") if line)
+        if row.why:
+            yield f"    {row.why}"
+        if row.fix:
+            yield from advice_lines("    next: ", row.fix)
     yield _NOT_CHECKED
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.command import SAME_CLUSTER, Command, advice_lines
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant, some
 from hsmctl.cli.parameters import CLUSTER_NAME
@@ -184,7 +184,7 @@ def _lines(document: NetLinks, page: Page) -> Iterator[str]:
         yield "  next: ask the network's owner to repair the links that are down"
     for entry in document.unknown:
         yield from wrapped("", f"{entry.client}: {entry.why.sentence}".split(" "), page.width, indent=2)
-        yield f"  next: {entry.why.fix}"
+        yield from advice_lines("  next: ", entry.why.fix)
 
 
 def _hours(row: LinkRow) -> str:

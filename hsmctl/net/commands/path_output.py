@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
+from hsmctl.base.command import advice_lines
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, shortened
 from hsmctl.cli.table import USUAL_WIDTH, display_width, wrapped
@@ -239,9 +240,9 @@ def _finding(finding: NetFindingRow, columns: int, printed_fixes: set[str]) -> I
     if finding.caution:
         yield f"   {finding.caution}"
     if finding.plan:
-        yield f"   next: {finding.plan}"
+        yield from advice_lines("   next: ", finding.plan)
         yield "   Or with the AWS CLI."
-    yield f"   next: {finding.fix}"
+    yield from advice_lines("   next: ", finding.fix)
     if finding.account:
         yield f"         in account {finding.account}"
 

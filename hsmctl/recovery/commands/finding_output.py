@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from hsmctl.base.command import advice_lines
 from hsmctl.cli.table import wrapped
 from hsmctl.cli.view import Case, Check, Page
 from hsmctl.recovery.rules.finding import OK, RecoveryFinding, worst
@@ -18,7 +19,7 @@ def finding_lines(findings: Sequence[RecoveryFinding], page: Page) -> Iterator[s
         yield from wrapped(f"  {each.level.mark.glyph} {each.title}  ", each.says.split(), page.width, indent)
         yield from (f"{'':{indent}}{name}" for name in each.names if page.wide)
         if each.fix:
-            yield f"    next: {each.fix}"
+            yield from advice_lines("    next: ", each.fix)
 
 
 def check_of(groups: Mapping[str, Sequence[RecoveryFinding]], fine: str, figures: Mapping[str, int]) -> Check:

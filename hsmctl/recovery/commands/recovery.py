@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind
@@ -174,7 +175,7 @@ def _manifest_lines(shown: ManifestWritten, _: Page) -> Iterator[str]:
     yield f"  {scope.line}"
     yield from (f"  {failure}" for failure in scope.failures)
     if scope.fix:
-        yield "  next: " + scope.fix
+        yield from advice_lines("  next: ", scope.fix)
     yield f"  file {shown.file}"
     yield f"  signed by the key with SHA-256 {shown.key_sha256}"
 

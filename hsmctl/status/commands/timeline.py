@@ -9,7 +9,7 @@ from functools import partial
 
 import click
 
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, advice_lines
 from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
@@ -232,7 +232,8 @@ def _incomplete_sources(sources: Sequence[SourceReadRow]) -> Iterator[str]:
             reasons.setdefault((row.source, row.why or ""), []).append(row.name)
     for (source, why), names in reasons.items():
         yield f"{Mark.UNREADABLE.glyph} UNKNOWN: {source} ({', '.join(names)}): {why}"
-    yield from dict.fromkeys(f"  next: {row.hint}" for row in sources if row.hint and not row.whole)
+    for hint in dict.fromkeys(row.hint for row in sources if row.hint and not row.whole):
+        yield from advice_lines("  next: ", hint)
 
 
 def _event_text(line: EventGroup[TimelineEventRow]) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from hsmctl.base.cluster_names import ClusterNames
+from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
@@ -93,7 +94,7 @@ def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
     for row in report.clusters:
         yield f"{_mark(row).glyph} {page.clusters.short(row.cluster_id)}: {row.says}."
         if row.hint:
-            yield "  next: " + row.hint
+            yield from advice_lines("  next: ", row.hint)
     yield f"{report.says}."
     for row in report.clusters:
         heading = ("", f"{page.clusters.full(row.cluster_id)}:")

@@ -6,6 +6,7 @@ from collections.abc import Hashable, Iterator, Mapping, Sized
 from dataclasses import dataclass
 from datetime import datetime
 
+from hsmctl.base.command import advice_lines
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
@@ -180,7 +181,8 @@ def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
     yield from (
         f"{Mark.ATTENTION.glyph} Skipped a client host: {says}; used {coverage.host}" for says in coverage.skipped_hosts
     )
-    yield from ("  next: " + step for step in coverage.skipped_host_steps)
+    for step in coverage.skipped_host_steps:
+        yield from advice_lines("  next: ", step)
     if not has_passed:
         yield ""
         yield f"{coverage.verdict.capitalize()}. {coverage.checked}"
