@@ -74,7 +74,7 @@ class Admins(Service):
 
     @contextmanager
     def logged_in(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[tuple[CliConsole, CliSession]]:
-        """A session of the admin for reading; raises Denied if the login is refused."""
+        """Open a session of the admin for reading; raise Denied if the login is refused."""
         login, factor = self._credentials(access)
         with (
             self.connection.console.open(access.cluster_id, access.host) as console,
@@ -167,7 +167,7 @@ class AdminPlans(Service):
 
 @contextmanager
 def _session(console: CliConsole, login: Login, role: Role, factor: SigningKey | None) -> Iterator[CliSession]:
-    """A login of the commands that have an option for the MFA key."""
+    """Log in for a command that has an option for the MFA key, and point to it if MFA is required."""
     try:
         with console.login(login, role, factor) as session:
             yield session

@@ -59,7 +59,7 @@ class ClientAdmissions(Service):
     """Plans and runs `client add` and `client remove`."""
 
     def playbook(self) -> Playbook:
-        """How the steps of all client plans are run. Its own can be repeated."""
+        """Return the playbook that runs the steps of all client plans. The steps of admission can be repeated."""
         setup_playbook = self.use(ClientSteps).playbook()
         own_runners: dict[str, Runner] = {
             AccessAction.ADMIT_HOST: Runner(self._admit, lambda _, __: None),
@@ -245,7 +245,7 @@ class ClientAdmissions(Service):
         raise OperationFailed(f"{host} is configured, but does not connect to every HSM", says, fix)
 
     def _test(self, cluster: Cluster, host: str) -> tuple[bool, str, str]:
-        """Whether the host connects, what was seen, and the next step if it does not."""
+        """Return whether the host connects, what was seen, and the next step if it does not."""
         ((_, outcome),) = self.use(ClientChecks).check(cluster, [host], seconds=_CONNECT_SECONDS, connect=True)
         if not isinstance(outcome, Ok):
             return False, str(outcome.error), outcome.error.hint

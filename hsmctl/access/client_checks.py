@@ -101,7 +101,7 @@ class ClientChecks(Service):
         return check_client(state, expected, self.clock.now())
 
     def other_served_clusters(self, cluster: Cluster, state: ClientState) -> tuple[Cluster, ...]:
-        """The other clusters that a host serves, if no component of it has an address of this one."""
+        """Return the other clusters that a host serves, if no component of it has an address of this one."""
         own_addresses = hsm_addresses(cluster)
         if any(own_addresses & configured_addresses(component) for component in state.components):
             return ()
@@ -123,7 +123,7 @@ class ClientChecks(Service):
                 self._remember(cluster, state.host, [self._other_cluster_finding(cluster, state.host, served)])
 
     def unlist_command(self, cluster: Cluster, host: str) -> str:
-        """The command that takes a host off a cluster's list in the context."""
+        """Return the command that takes a host off a cluster's list in the context."""
         others = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name != host]
         section = own_section(self.context, cluster, self.account.described)
         return section.command({"clients": ",".join(others) or "[]"})
@@ -135,14 +135,14 @@ class ClientChecks(Service):
         return CustomerCas.for_cluster(self.connection, cluster)
 
     def ca_expiry(self, pem: str, cluster: Cluster) -> datetime | None:
-        """When the CA expires; None if it is not the cluster's."""
+        """Return when the CA expires; None if it is not the cluster's."""
         try:
             return self.customer_cas(cluster).ends(pem, cluster)
         except Conflict:
             return None
 
     def _remember(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
-        """A host of another cluster is no problem of this one, unless the context lists it for this one."""
+        """Store a host's problems. One that serves another cluster has none here, unless it is listed for this one."""
         client = Subject(Topic.CLIENT, host)
         addresses = Subject(Topic.ADDRESSES, host)
         errors = [finding for finding in findings if _is_setup_error(finding)]
@@ -176,7 +176,7 @@ class ClientChecks(Service):
         return findings
 
     def _other_cluster_finding(self, cluster: Cluster, host: str, served: Sequence[Cluster]) -> ClientFinding:
-        """Its fix changes nothing on the host, whose applications need the other cluster."""
+        """Report a host that serves another cluster. The fix leaves the host alone, for its applications' sake."""
         served_ids = [other.cluster_id for other in served]
         check = Command("client check", host, cluster=served_ids[0])
         move: str = own_section(self.context, served[0], self.account.described).command({"clients": host}, add=True)
@@ -194,7 +194,7 @@ class ClientChecks(Service):
     def _connection_finding(
         self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding], deadline: float
     ) -> ClientFinding:
-        """Whether cloudhsm-cli starts on the host and connects to the ACTIVE HSMs; `findings` may explain why not."""
+        """Test that cloudhsm-cli starts on the host and connects to the ACTIVE HSMs; `findings` may explain why not."""
         host = state.host
         has_tunnel = any(other.component == "cli" and other.what == TUNNEL for other in findings)
 
@@ -245,7 +245,7 @@ class ClientChecks(Service):
 
 
 def cluster_entries(component: Component, cluster_id: str | None = None) -> tuple[ConfiguredCluster, ...]:
-    """The clusters in its configuration, of several only the one with this id; none if that cannot be read."""
+    """Return the clusters in its configuration, of several only the one with this id; none if that cannot be read."""
     if component.configuration is None:
         return ()
     entries = component.configuration.clusters
@@ -260,5 +260,5 @@ def configured_addresses(component: Component, cluster_id: str | None = None) ->
 
 
 def _is_setup_error(finding: ClientFinding) -> bool:
-    """Whether it is an error with any number of HSMs."""
+    """Return whether a finding is an error however many HSMs the cluster has."""
     return finding.level is FindingLevel.BAD and finding.what != AVAILABILITY

@@ -132,7 +132,7 @@ class ClientSetups(Service):
         *,
         keeps_tunnels: bool = False,
     ) -> Plan:
-        """One plan for these hosts; without any, for all hosts of the cluster except those that serve another.
+        """Plan for these hosts at once; without any, for all hosts of the cluster that do not serve another.
 
         With `keeps_tunnels`, a host with a tunnel is changed only if it is named.
 
@@ -183,7 +183,7 @@ class ClientSetups(Service):
         )
 
     def ownership(self) -> Ownership:
-        """Which cluster has or had an address."""
+        """Return which cluster has or had an address."""
         return ownership(self.account.described(), self.connection.operations.all())
 
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "", wheels: str = "") -> Plan:
@@ -240,7 +240,7 @@ class ClientSetups(Service):
         return self._plan(cluster, state, f"install the customer CA on {host}", steps)
 
     def _ca(self, path: str, cluster: Cluster) -> str:
-        """The certificate in this file, else the context's or the one with which hsmctl initialized the cluster.
+        """Return the certificate in this file, else the context's or the one with which hsmctl initialized the cluster.
 
         Raises:
             Conflict: it is not the cluster's CA.
@@ -290,7 +290,7 @@ class ClientSetups(Service):
     def _configurable_components(
         self, cluster: Cluster, state: ClientState, *, may_switch: bool = False
     ) -> Sequence[Component]:
-        """The components that can be configured for the cluster.
+        """Return the components that can be configured for the cluster.
 
         Raises:
             Conflict: the cluster has no HSM, or a component is damaged or configured only for other clusters.
@@ -365,7 +365,7 @@ class ClientSetups(Service):
         )
 
     def _list_corrections(self, host: str, cluster: Cluster, old_ids: Sequence[str]) -> Iterator[str]:
-        """The commands that move a host in the context from its old clusters to this one."""
+        """Yield the commands that move a host in the context from its old clusters to this one."""
         for old in self.account.described():
             if old.cluster_id in old_ids and self.use(ExpectedClients).is_listed_for(old, host):
                 yield f"afterwards, to take {host} off the hosts of {old.cluster_id}: " + self.use(
@@ -382,7 +382,7 @@ def _check_changeable(state: ClientState) -> None:
 
 
 def _check_no_tunnel(cluster: Cluster, findings: Sequence[ClientFinding], refusal: type[Conflict] = Conflict) -> None:
-    """Only `client configure` writes addresses on a host with a tunnel, which may have no other way to the HSMs."""
+    """Refuse a host with a tunnel, which may be its only way to the HSMs; `client configure` changes those."""
     for finding in findings:
         if finding.what == TUNNEL:
             configure = Command("client configure", finding.host, cluster=cluster.cluster_id)
@@ -399,7 +399,7 @@ def _obstacle(host: str, error: HsmctlError) -> Precondition:
 
 
 def _addresses(cluster: Cluster, state: ClientState) -> Mapping[str, tuple[str, ...]]:
-    """The addresses of the cluster's HSMs for each component; one without any gets the IP version of the others."""
+    """Return the HSMs' addresses for each component; one that has none gets the IP version of the others."""
     configured = {
         component.name: sorted(configured_addresses(component, cluster.cluster_id) - {UNCONFIGURED})
         for component in state.components
@@ -409,7 +409,7 @@ def _addresses(cluster: Cluster, state: ClientState) -> Mapping[str, tuple[str, 
 
 
 def _other_id(component: Component, cluster_id: str) -> str:
-    """The id in a configuration for one cluster, unless it is this one's."""
+    """Return the id in a configuration for one cluster, unless it is this one's."""
     entries = cluster_entries(component)
     if len(entries) == 1 and entries[0].cluster_id != cluster_id:
         return entries[0].cluster_id

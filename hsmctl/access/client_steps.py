@@ -39,13 +39,13 @@ from hsmctl.net.expected_clients import ExpectedClients
 
 @dataclass(frozen=True, slots=True)
 class CertificatePaths:
-    """A client certificate and its private key, as paths on the client host."""
+    """Holds the paths of a client certificate and its private key on the client host."""
 
     certificate: str
     key: str
 
     def on(self, host: str) -> CertificatePaths:
-        """The absolute paths, because applications read them in any folder.
+        """Return the absolute paths, because applications read them in any folder.
 
         Raises:
             UsageError: a path on another machine is relative, or has a blank.
@@ -61,7 +61,7 @@ class CertificatePaths:
 
 @dataclass(frozen=True, kw_only=True)
 class ConfigureInputs(Inputs):
-    """One run of the configure tool of a component."""
+    """Holds the inputs for one run of a component's configure tool."""
 
     host: str
     component: str
@@ -70,7 +70,7 @@ class ConfigureInputs(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class FileInputs(Inputs):
-    """A file on a client host."""
+    """Names the file on a client host that a step works on."""
 
     host: str
     path: str
@@ -82,7 +82,7 @@ class FileInputs(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class EntryInputs(Inputs):
-    """The addresses of one cluster in a configuration that no configure tool can give them to."""
+    """Holds the addresses of one cluster for a configuration that no configure tool can give them to."""
 
     host: str
     path: str
@@ -94,7 +94,7 @@ class EntryInputs(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class CheckInputs(Inputs):
-    """What the components of a client host must have; what is empty is not checked."""
+    """States what the components of a client host must have; what is empty is not checked."""
 
     host: str
     addresses: tuple[str, ...]
@@ -107,7 +107,7 @@ class CheckInputs(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class NamedInputs(Inputs):
-    """What any of these steps can name."""
+    """Holds the names that any of these steps can have among its inputs."""
 
     host: str
     options: tuple[str, ...] = ()
@@ -164,7 +164,7 @@ def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
 
 
 def client_uses(step: Step, _: StepResults) -> Uses:
-    """The host of a step, and the files that it names on this machine."""
+    """Return the host of a step, and the files that it names on this machine."""
     inputs = NamedInputs.of(step.inputs)
     option_files = (value for option, value in pairwise(inputs.options) if option.endswith("-file"))
     files = [inputs.ca]
@@ -193,7 +193,7 @@ def fix_steps(
     ca: str,
     cluster_id: str = "",
 ) -> list[Step]:
-    """The steps for the findings, each once. The availability check and the clock have no step."""
+    """Return the steps for the findings, each once. The availability check and the clock have no step."""
     components = {component.name: component for component in state.components}
     steps: list[Step] = []
     for finding in findings:
@@ -212,7 +212,7 @@ def _steps_for(
     ca: str,
     cluster_id: str,
 ) -> list[Step]:
-    """The steps that fix one finding of a component."""
+    """Return the steps that fix one finding of a component."""
     if what == "CA":
         return [install_ca_step(state, path, ca) for path in ca_files_of(component, cluster_id)]
     if what == "mode":
@@ -227,12 +227,12 @@ def _steps_for(
 
 
 def ca_files_of(component: Component, cluster_id: str) -> list[str]:
-    """The CA files that a component uses for a cluster."""
+    """Return the CA files that a component uses for a cluster."""
     return [entry.ca_file for entry in cluster_entries(component, cluster_id) if entry.ca_file]
 
 
 def _path_on(host: str, path: str) -> str:
-    """The path as a plan stores it: on this machine it must not depend on the current folder."""
+    """Return the path as a plan stores it: on this machine it must not depend on the current folder."""
     if host == LOCAL:
         return absolute(path)
     return path
@@ -261,7 +261,7 @@ class ClientSteps(Service):
     """Runs the steps of client plans on their hosts."""
 
     def playbook(self) -> Playbook:
-        """How the steps of client plans are run."""
+        """Return the playbook that runs the steps of client plans."""
         return Playbook(
             {
                 AccessAction.CONFIGURE_CLIENT: Runner(self._configure, lambda _, __: None, uses=client_uses),

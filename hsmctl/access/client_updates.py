@@ -258,14 +258,16 @@ class ClientUpdates(Service):
         """
         client_steps = self.use(ClientSteps)
         state = self.connection.clients.look(host)
-        own_entries = _managed(self._with_assignment(owners, state, cluster).entries(state, cluster.cluster_id))
+        own_entries = _entries_with_own_tool(
+            self._with_assignment(owners, state, cluster).entries(state, cluster.cluster_id)
+        )
         outdated = [own for own in own_entries if not _names_exactly(own, hsms)]
         if not outdated or not hsms:
             return
         for own in outdated:
             addresses = expected_addresses(hsms, own.entry.addresses)
             client_steps.run(address_step(host, own.component, cluster.cluster_id, addresses))
-        written = _managed(owners.entries(self.connection.clients.look(host), cluster.cluster_id))
+        written = _entries_with_own_tool(owners.entries(self.connection.clients.look(host), cluster.cluster_id))
         written_by_path = {own.component.path: own for own in written}
         for own in outdated:
             now = written_by_path.get(own.component.path)
@@ -312,7 +314,7 @@ class ClientUpdates(Service):
             is_adrift = state.host in hosts.unowned and addresses.isdisjoint(_configured_addresses(state))
             if is_adrift and required.required_hosts and (requires_all or self._is_meant(cluster, state.host)):
                 sentences[state.host] = f"{state.host} has no address of an HSM in this region, and was not updated"
-        for host in _stranded(hosts, addresses):
+        for host in _stranded_hosts(hosts, addresses):
             sentences[host] = f"{host} has no valid HSM address, so applications cannot start there"
         return sentences
 
@@ -328,7 +330,7 @@ class ClientUpdates(Service):
         now = self.clock.now()
         problems = unclosed(recall_if_readable(history, cluster.cluster_id, now).observations)
         was_stranded = {problem.finding.name for problem in problems if problem.finding.cause == STRANDED}
-        outdated = _outdated(hosts, hsms)
+        outdated = _outdated_hosts(hosts, hsms)
         fixed = [host for host in hosts.entries if host not in outdated or host in was_stranded]
         sentences: dict[Subject, list[str]] = {Subject(Topic.ADDRESSES, host): [] for host in fixed}
         for host, says in left_behind.items():
@@ -372,7 +374,7 @@ def _with_refusing_hosts(plan: Plan, hosts: _Hosts) -> Plan:
 
 def _classify(hosts: _Hosts, state: ClientState, cluster: Cluster, owners: Ownership) -> None:
     own_entries = owners.entries(state, cluster.cluster_id)
-    if managed := _managed(own_entries):
+    if managed := _entries_with_own_tool(own_entries):
         hosts.serving[state.host] = managed
         if state.locked:
             hosts.locked[state.host] = state
@@ -397,7 +399,7 @@ def _configured_addresses(state: ClientState) -> set[str]:
     return {address for entry in entries for address in entry.addresses} - {UNCONFIGURED}
 
 
-def _managed(own_entries: Sequence[OwnEntry]) -> list[OwnEntry]:
+def _entries_with_own_tool(own_entries: Sequence[OwnEntry]) -> list[OwnEntry]:
     return [own for own in own_entries if own.component.own_tool]
 
 
@@ -405,11 +407,11 @@ def _names_exactly(own: OwnEntry, hsms: Sequence[Hsm]) -> bool:
     return set(own.entry.addresses) == set(expected_addresses(hsms, own.entry.addresses))
 
 
-def _outdated(hosts: _Hosts, hsms: Sequence[Hsm]) -> list[str]:
+def _outdated_hosts(hosts: _Hosts, hsms: Sequence[Hsm]) -> list[str]:
     return [host for host, entries in hosts.serving.items() if not all(_names_exactly(own, hsms) for own in entries)]
 
 
-def _stranded(hosts: _Hosts, valid_addresses: Collection[str]) -> list[str]:
+def _stranded_hosts(hosts: _Hosts, valid_addresses: Collection[str]) -> list[str]:
     """The hosts on which a component has none of these addresses."""
     return [
         host
@@ -510,7 +512,7 @@ def _leaving_alone(plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
     reused_addresses = {creation.address for creation in _creations(plan) if creation.address}
     stranded = []
     if existing_hsms(cluster):  # else it depends on which of the old addresses AWS gives back
-        stranded = _stranded(hosts, kept_addresses | reused_addresses)
+        stranded = _stranded_hosts(hosts, kept_addresses | reused_addresses)
     outdated = [host for host in hosts.serving if host not in stranded]
     if outdated and not reused_addresses:
         plan = _with_warnings(plan, [f"{', '.join(outdated)} will not be updated; " + _advice(outdated, cluster)])
@@ -558,9 +560,9 @@ def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:
 
 def _host_results(cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts) -> Mapping[str, str]:
     texts = dict.fromkeys(hosts.serving, "its addresses are valid")
-    for host in _outdated(hosts, hsms):
+    for host in _outdated_hosts(hosts, hsms):
         texts[host] = "has a valid address, but is outdated: " + _configure_command([host], cluster)
-    for host in _stranded(hosts, _addresses(hsms)):
+    for host in _stranded_hosts(hosts, _addresses(hsms)):
         texts[host] = "needs new addresses: " + _configure_command([host], cluster)
     for host, error in hosts.unread.items():
         texts[host] = f"not checked ({error}): " + Command("client check", host, cluster=SAME_CLUSTER)

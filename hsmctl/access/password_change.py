@@ -84,7 +84,7 @@ class PasswordChanges(Service):
     def plan(
         self, cluster: Cluster, access: AdminAccess, user: HsmUser, setting_steps: tuple[Step, ...], sink: str
     ) -> PasswordPlan:
-        """The steps that set the password, with what comes before and after them."""
+        """Return the steps that set the password, with what comes before and after them."""
         passwords = self.use(Passwords)
         place = passwords.place(user.name, sink, cluster)
         is_contexts_storage = not sink and place not in ("", FROM_CONTEXT)
@@ -109,7 +109,7 @@ class PasswordChanges(Service):
         if not place or all(_prompts(step) for step in plan.steps if step.effect is Effect.CHANGE):
             return plan
         stored = places.stored_password(cluster, name, source)
-        password = self._readable(place, name, cluster)
+        password = self._saved_password(place, name, cluster)
         if password is None:
             if not any(step.inputs.get("sink") for step in plan.steps):  # no step generates one
                 return plan
@@ -117,14 +117,14 @@ class PasswordChanges(Service):
             command = places.own_place_command(cluster, name, stored.moved_to or PASSWORD_SOURCE)
             fix = Fix(says="name the place that has the current one", command=command)
             return self._with_confirmation(plan, cluster, name, risk, fix)
-        login = Login(name, self._readable(FROM_CONTEXT, name, cluster) or password)  # this one knows its source
+        login = Login(name, self._saved_password(FROM_CONTEXT, name, cluster) or password)  # this one knows its source
         was_refused = self.connection.state.logins.has_refused(self.connection.breaker, cluster.cluster_id, login)
         change = stored.change
         was_left = change and (
             stored.moved_to or change.is_pending or (stored.place and change.left_in == stored.place)
         )
         try:
-            newer_password = self._readable(stored.moved_to, name, cluster)
+            newer_password = self._saved_password(stored.moved_to, name, cluster)
         except Denied as error:
             what = f"cannot check that the context has the current password of {name}"
             raise Denied(what, str(error), error.hint) from error
@@ -144,7 +144,7 @@ class PasswordChanges(Service):
         return plan
 
     def _with_confirmation(self, plan: Plan, cluster: Cluster, name: str, risk: str, fix: Fix) -> Plan:
-        """The plan with a typed confirmation, and warnings that say who would be refused and how to avoid it."""
+        """Return the plan with a typed confirmation, and warnings that say who would be refused and how to avoid it."""
         applications = f"Applications that log in to {cluster.name or cluster.cluster_id} as {name}"
         warning = f"{risk} {applications} with another password would be refused"
         if hosts := [client.name for client in self.connection.context_of(cluster).clients]:
@@ -152,15 +152,15 @@ class PasswordChanges(Service):
         warnings = (*plan.warnings, warning, "to avoid that, first " + str(fix))
         return replace(plan, warnings=warnings, confirmed_by=plan.confirmation)
 
-    def _readable(self, place: str, name: str, cluster: Cluster | str) -> Secret | None:
-        """None if the place holds no password. A store that does not answer now may answer when it is set."""
+    def _saved_password(self, place: str, name: str, cluster: Cluster | str) -> Secret | None:
+        """Return the password in a place, or None. A store that fails now may answer when the password is set."""
         if place:
             with suppress(Conflict, UsageError):
                 return self.use(Passwords).saved(place, name, cluster)
         return None
 
     def runners(self) -> Mapping[str, Runner]:
-        """How the steps are run."""
+        """Return the runner of each step."""
         return {
             AccessAction.CHECK_PASSWORD: Runner(
                 self._check_differs, uses=setting_uses, secrets=self.use(Admins).secrets
@@ -177,7 +177,7 @@ class PasswordChanges(Service):
         }
 
     def secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        """What a step may prompt for in which an admin sets a password."""
+        """Yield what a step may prompt for in which an admin sets a password."""
         user = RoleInputs.of(step.inputs)
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         passwords = self.use(Passwords)
@@ -191,7 +191,7 @@ class PasswordChanges(Service):
             yield replace(secret, test=check_differs)
 
     def new_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
-        """The password that a step sets; a generated one is saved first."""
+        """Return the password that a step sets; a generated one is saved first."""
         user = RoleInputs.of(step.inputs)
         if user.rotate and FINGERPRINT in earlier_results:
             return (yield from self.use(PasswordRotation).staged(self._storage(step), earlier_results[FINGERPRINT]))
@@ -286,18 +286,18 @@ class PasswordChanges(Service):
         return OldPassword(cluster_id=cluster.cluster_id, name=name, old_source=old_source, kept_in=kept_in)
 
     def _may_be_current(self, cluster: Cluster, name: str, place: str) -> bool:
-        """Whether a password was set from this place before, or the context logs in with the one that is there."""
+        """Return whether a password was set from this place before, or the context logs in with the one there."""
         passwords = self.use(Passwords)
         if passwords.operations_that_set(place):
             return True
         return self._is_contexts(cluster, name, passwords.saved(place, name, cluster))
 
     def _is_contexts(self, cluster: Cluster | str, name: str, password: Secret) -> bool:
-        """Whether the context stores this password for a user."""
+        """Return whether the context stores this password for a user."""
         if not is_stored(self.use(PasswordPlaces).source(cluster, name)):
             return False
         try:
-            return self._readable(FROM_CONTEXT, name, cluster) == password
+            return self._saved_password(FROM_CONTEXT, name, cluster) == password
         except Denied as error:  # a role may write the new place without reading the old one
             _logger.warning("could not check that the new password of %s differs from the stored one: %s", name, error)
             return False
@@ -372,7 +372,7 @@ class PasswordChanges(Service):
         return (yield from self._set(step, password))
 
     def _change_again(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """An admin who changes its own password may have the new one already, so that one is tried first.
+        """Resume a change. An admin who changes its own password may have the new one, so that is tried first.
 
         Raises:
             Denied: neither password is accepted.
@@ -437,7 +437,7 @@ class PasswordChanges(Service):
         return results
 
     def _promote_again(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
-        """In an operation of an earlier version, only the absence of a pending password shows that it is done."""
+        """Resume a promotion. For an earlier version's operation, it is done if no password is pending."""
         storage = self._storage(step)
         if FINGERPRINT not in earlier_results and storage.pending().read() is None:
             storage.pending().discard()
@@ -456,21 +456,21 @@ class PasswordChanges(Service):
 
 
 def log_out_advice(name: str, role: Role) -> str:
-    """What ends the logins of a user, so that its password can be changed."""
+    """Return what ends the logins of a user, so that its password can be changed."""
     if role is Role.CRYPTO_USER:
         return f"stop the applications that use {name}; to avoid an outage, see hsmctl help users"
     return f"end all other sessions of {name}"
 
 
 def setting_uses(step: Step, earlier_results: StepResults) -> Uses:
-    """What a step uses in which an admin sets a password."""
+    """Return what a step uses in which an admin sets a password."""
     admin = admin_uses(step, earlier_results)
     place = place_uses(step.inputs.get("sink", ""))
     return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
 
 
 def _unfinished_rotation(name: str, storage: PasswordStorage) -> Precondition:
-    """The refusal to log in with a replaced password, and to overwrite the pending one, which the HSMs have."""
+    """Return the failed check that prevents a login with a replaced password, and the loss of the pending one."""
     pending = storage.pending()
     return Precondition(
         what=f"{storage.says} holds the current password of {name}",
@@ -482,17 +482,17 @@ def _unfinished_rotation(name: str, storage: PasswordStorage) -> Precondition:
 
 
 def _prompts(step: Step) -> bool:
-    """Whether a step sets a password that is typed, whatever the context stores."""
+    """Return whether a step sets a password that is typed, whatever the context stores."""
     return step.action in (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA) and not step.inputs.get("sink")
 
 
 def _is_own_password(access: AdminAccess, name: str) -> bool:
-    """Whether the admin who logs in is the user whose password changes."""
+    """Return whether the admin who logs in is the user whose password changes."""
     return access.admin.lower() == name.lower()
 
 
 def _repeat(_: Step, __: StepResults) -> None:
-    """The look for a step that can be repeated without harm."""
+    """Report a step as not done, so that it runs again; this is for steps that can be repeated without harm."""
 
 
 def _with_copy_suffix(step: Step, plan: Plan) -> Step:

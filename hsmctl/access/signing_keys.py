@@ -70,7 +70,7 @@ class SigningKeyOpener(Service):
             return self.use(KeySignatures).sign((replica,), name, [data], options, seconds=_SECONDS).signature
 
         def sign_data(data: bytes) -> bytes:
-            """Recipients verify with SHA-256, so another hash is used only where that is refused."""
+            """Sign the data with SHA-256, which recipients expect, or with a stronger hash if that is refused."""
             try:
                 return sign(data)
             except WeakHash:

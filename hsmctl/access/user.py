@@ -96,17 +96,17 @@ class UserAccounts(AdminPlans):
         password_changes = self.use(PasswordChanges)
         runners: dict[str, Runner] = {
             AccessAction.CREATE_USER: Runner(
-                self._create, self._created, uses=setting_uses, secrets=self._creation_secrets
+                self._create, self._find_creation, uses=setting_uses, secrets=self._creation_secrets
             ),
             AccessAction.DELETE_USER: Runner(
-                self._delete, self._deleted, uses=admin_uses, secrets=self.use(Admins).secrets
+                self._delete, self._find_deletion, uses=admin_uses, secrets=self.use(Admins).secrets
             ),
             **password_changes.runners(),
             AccessAction.ENROL_MFA: Runner(
-                self._enrol, self._enrolled, uses=admin_uses, secrets=self._enrolment_secrets
+                self._enrol, self._find_enrollment, uses=admin_uses, secrets=self._enrolment_secrets
             ),
             AccessAction.REMOVE_MFA: Runner(
-                self._disenrol, self._disenrolled, uses=setting_uses, secrets=password_changes.secrets
+                self._disenrol, self._find_disenrollment, uses=setting_uses, secrets=password_changes.secrets
             ),
             AccessAction.CHECK_USER: Runner(self._check, uses=host_uses),
         }
@@ -349,7 +349,7 @@ class UserAccounts(AdminPlans):
         else:
             yield from self.use(Passwords).new_secrets("", inputs.name, cluster_id)
 
-    def _created(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_creation(self, step: Step, _: StepResults) -> StepResults | None:
         """The user, if every HSM has it. Otherwise the step runs again and creates it on the others."""
         user = self._user(step)
         if user and user.coverage == FULL:
@@ -375,7 +375,7 @@ class UserAccounts(AdminPlans):
         remember_deletion(self.connection.history, results["cluster_id"], self.clock.now(), is_deleted)
         return {}
 
-    def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
         user = self._user(step)
         if user is None:
             return {}
@@ -403,7 +403,7 @@ class UserAccounts(AdminPlans):
             read=partial(self.connection.asked, prompt, AdminAccess.of(step.inputs).cluster_id), is_new=True
         )
 
-    def _enrolled(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_enrollment(self, step: Step, _: StepResults) -> StepResults | None:
         user = self._user(step)
         if user and user.mfa == "enabled":
             return {"user": user.name}
@@ -417,7 +417,7 @@ class UserAccounts(AdminPlans):
         )
         return {"user": user.name}
 
-    def _disenrolled(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_disenrollment(self, step: Step, _: StepResults) -> StepResults | None:
         user = self._user(step)
         if user and not user.mfa:
             return {"user": user.name}

@@ -14,7 +14,7 @@ from hsmctl.sync.rules.key_listing import ClusterKeyListing
 
 
 def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing) -> Plan:
-    """The plan with what is known about the keys that the user owns, and those that are shared with it."""
+    """Return the plan with what is known about the keys that the user owns, and those that are shared with it."""
     scope = listing.scope
     owned = [key.label or key.reference for key in listing.keys if user in key.owners and key.token]
     shared = [key.label or key.reference for key in listing.keys if user in key.shared]

@@ -16,7 +16,7 @@ class UserSettings(Service):
     """Finds the settings for the plans of `user create` and `user delete`."""
 
     def after_creation(self, cluster: Cluster, name: str, place: str) -> NewSettings | None:
-        """The place of the user's password; a user whose password is typed is named, so that checks ask for it."""
+        """Return the settings for a new user's password; if it is typed, they name the user, so that checks ask."""
         source = self.connection.checking_source(cluster.cluster_id, name)
         if place in (FROM_CONTEXT, ""):
             is_named = name in self.connection.named_crypto_users(cluster.cluster_id)

@@ -235,14 +235,14 @@ class Backups(Service):
         """How plans about backups are run."""
         runners: dict[str, Runner] = {
             BackupAction.COPY_BACKUP: Runner(
-                self._copy, self._copied, self._known_copies, late=self.connection.grace_time
+                self._copy, self._find_copy, self._known_copies, late=self.connection.grace_time
             ),
             BackupAction.WAIT_COPY: Runner(self._wait_copy),
-            BackupAction.DELETE_BACKUP: Runner(self._delete, self._deleted),
-            BackupAction.RESTORE_BACKUP: Runner(self._restore, self._restored),
+            BackupAction.DELETE_BACKUP: Runner(self._delete, self._find_deletion),
+            BackupAction.RESTORE_BACKUP: Runner(self._restore, self._find_restoration),
             # It sets a value, so it can be repeated without looking first.
             BackupAction.RETAIN_BACKUP: Runner(self._retain, lambda *_: None),
-            BackupAction.SHARE_BACKUP: Runner(self._share, self._unshared),
+            BackupAction.SHARE_BACKUP: Runner(self._share, self._find_policy_deletion),
         }
         return Playbook(runners, {CAN_BE_DELETED: self._read_deletable})
 
@@ -260,7 +260,7 @@ class Backups(Service):
         self.use(AwsBackups).copy(inputs.backup, inputs.region)
         return known_copies
 
-    def _copied(self, step: Step, results: StepResults) -> StepResults | None:
+    def _find_copy(self, step: Step, results: StepResults) -> StepResults | None:
         """Done if there is a copy that did not exist before."""
         new_copy = self._new_copy(step, results)
         if new_copy:
@@ -301,7 +301,7 @@ class Backups(Service):
         self.use(AwsBackups).delete(BackupInputs.of(step.inputs).backup)
         return {}
 
-    def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
         deleted_states = (BackupState.PENDING_DELETION, BackupState.DELETED)
         backup = self.show(BackupInputs.of(step.inputs).backup)
         if backup.state in deleted_states:
@@ -313,7 +313,7 @@ class Backups(Service):
         self.use(AwsBackups).restore(BackupInputs.of(step.inputs).backup)
         return {}
 
-    def _restored(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_restoration(self, step: Step, _: StepResults) -> StepResults | None:
         backup = self.show(BackupInputs.of(step.inputs).backup)
         if backup.state is BackupState.READY:
             return {}
@@ -335,7 +335,7 @@ class Backups(Service):
             self.use(AwsBackups).share(sharing.arn, None)
         return {}
 
-    def _unshared(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_policy_deletion(self, step: Step, _: StepResults) -> StepResults | None:
         """Done if the policy was to be deleted and is gone. Setting a policy can be repeated."""
         sharing = _Sharing.of(step.inputs)
         if sharing.accounts or self.use(AwsBackups).policy(sharing.arn):

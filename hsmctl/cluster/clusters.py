@@ -315,9 +315,9 @@ class Clusters(Service):
                 self._create_cluster, self._created_cluster, self._known_clusters, late=self.connection.grace_time
             ),
             ClusterAction.WAIT_CLUSTER: Runner(self._wait_cluster),
-            ClusterAction.DELETE_CLUSTER: Runner(self._delete, self._deleted, fresh_checks=True),
+            ClusterAction.DELETE_CLUSTER: Runner(self._delete, self._find_deletion, fresh_checks=True),
             ClusterAction.WAIT_DELETED: Runner(self._wait_deleted),
-            ClusterAction.MODIFY_CLUSTER: Runner(self._modify, self._modified),
+            ClusterAction.MODIFY_CLUSTER: Runner(self._modify, self._find_modification),
             # Tags can be set and removed again without looking first.
             ClusterAction.TAG: Runner(self._tag, lambda *_: None),
             ClusterAction.UNTAG: Runner(self._untag, lambda *_: None),
@@ -426,7 +426,7 @@ class Clusters(Service):
         self.plane.delete_cluster(results["cluster_id"])
         return {}
 
-    def _deleted(self, _: Step, results: StepResults) -> StepResults | None:
+    def _find_deletion(self, _: Step, results: StepResults) -> StepResults | None:
         """Done if the cluster is deleted or being deleted."""
         clusters = self.plane.clusters([results["cluster_id"]])
         if all(cluster.state in _DELETION_STATES for cluster in clusters):
@@ -443,7 +443,7 @@ class Clusters(Service):
             edits.keep_backups(results["cluster_id"], change.days)
         return {}
 
-    def _modified(self, step: Step, results: StepResults) -> StepResults | None:
+    def _find_modification(self, step: Step, results: StepResults) -> StepResults | None:
         """Done if the cluster already has the new setting or is changing to it."""
         cluster = self.account.cluster(results["cluster_id"])
         change = _Modification.of(step.inputs)

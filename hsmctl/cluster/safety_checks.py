@@ -55,7 +55,7 @@ class SafetyChecks(Service):
             if not sum(leaving.left(cluster).values()) and safety_checks.has_keys_on_hsms(cluster):
                 checks += _BEFORE_LAST_HSM
             samples = self._key_counts(cluster)
-        return tuple(self._checked(key, cluster, leaving, samples, waivers) for key in checks)
+        return tuple(self._run_check(key, cluster, leaving, samples, waivers) for key in checks)
 
     def before_all(
         self, cluster: Cluster, *keys: SafetyCheck, waivers: Waivers, leaving: frozenset[str] = frozenset()
@@ -65,10 +65,10 @@ class SafetyChecks(Service):
         samples: Outcome[Samples] = Ok({})
         if SafetyCheck.COUNTS in keys:
             samples = self._key_counts(cluster)
-        return tuple(self._checked(key, cluster, removal, samples, waivers) for key in keys)
+        return tuple(self._run_check(key, cluster, removal, samples, waivers) for key in keys)
 
     def readers(self) -> Mapping[str, Reader]:
-        """The readers that repeat each check before a step; higher areas add those for keys and network paths."""
+        """Return the readers that repeat each check before a step; higher areas add those for keys and paths."""
         recheck = partial(self._recheck, self.clock.now())
         return {str(key): recheck for key in SafetyCheck if key not in _CHECKED_ELSEWHERE}
 
@@ -85,14 +85,14 @@ class SafetyChecks(Service):
         return safety_checks.caught_up(new_ids, old_ids, self._key_counts(cluster), self.clock.now())
 
     def last_counts(self, cluster: Cluster) -> Mapping[str, float]:
-        """The last token key count of each HSM in CloudWatch; empty if CloudWatch cannot be read."""
+        """Return the last token key count of each HSM in CloudWatch; empty if CloudWatch cannot be read."""
         samples = self._key_counts(cluster)
         if isinstance(samples, Failed):
             return {}
         return latest_together(recent(samples.value, self.clock.now()))
 
     def has_failed(self, cluster: Cluster, hsm: Hsm) -> bool:
-        """Whether AWS reports the HSM as DEGRADED or unhealthy."""
+        """Return whether AWS reports the HSM as DEGRADED or unhealthy."""
         if hsm.state is HsmState.DEGRADED:
             return True
         unhealthy = self.unhealthy(cluster)
@@ -116,7 +116,7 @@ class SafetyChecks(Service):
                 samples, late_ids = self._await_counts(clusters[0], started)
             else:
                 samples = self._key_counts(clusters[0])
-        rechecked = safety_checks.with_old_counts(self._checked(key, clusters[0], removal, samples, {}), late_ids)
+        rechecked = safety_checks.with_old_counts(self._run_check(key, clusters[0], removal, samples, {}), late_ids)
         if rechecked.waiver == LAST_COPY_WAIVER and precondition.waiver != LAST_COPY_WAIVER:
             return rechecked  # the reason was given for unknown counts
         if rechecked.unknown:
@@ -124,7 +124,7 @@ class SafetyChecks(Service):
         return rechecked.waived_by(precondition.waived)
 
     def _await_counts(self, cluster: Cluster, since: datetime) -> tuple[Outcome[Samples], Sequence[str]]:
-        """The key counts once each working HSM has one from after `since`, and the HSMs that had none in time."""
+        """Wait for a key count of each working HSM from after `since`; return the counts and the HSMs without one."""
         working_ids = {hsm.hsm_id for hsm in cluster.active_hsms}
         unhealthy = self.unhealthy(cluster)
         if isinstance(unhealthy, Ok):
@@ -140,7 +140,7 @@ class SafetyChecks(Service):
             PROGRESS.debug("waiting for CloudWatch to count the keys of %s again", counted(len(late_ids), "HSM"))
             self.clock.sleep(max(1.0, self.connection.poll_interval))
 
-    def _checked(
+    def _run_check(
         self, key: SafetyCheck, cluster: Cluster, removal: Removal, samples: Outcome[Samples], waivers: Waivers
     ) -> Precondition:
         active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
@@ -179,7 +179,7 @@ class SafetyChecks(Service):
         return _outcome(lambda: self.use(AwsMetrics).samples(cluster.cluster_id, ids, name, span))
 
     def unhealthy(self, cluster: Cluster) -> Outcome[frozenset[str]]:
-        """The HSMs that CloudWatch reports as unhealthy."""
+        """Return the HSMs that CloudWatch reports as unhealthy."""
         samples = self._metric(cluster, UNHEALTHY)
         if isinstance(samples, Failed):
             return samples
@@ -191,7 +191,7 @@ class SafetyChecks(Service):
 
 
 def _outcome(read: Callable[[], T]) -> Outcome[T]:
-    """The result of a read, or its error."""
+    """Return the result of a read, or its error."""
     try:
         return Ok(read())
     except HsmctlError as error:

@@ -26,12 +26,12 @@ class HsmZones(Service):
         self.account.ahead(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
 
     def unlisted(self, zones: Iterable[str]) -> list[str]:
-        """Those of the zones for which AWS does not list CloudHSM; none if it gives no list."""
+        """Return the zones for which AWS does not list CloudHSM; none if it gives no list."""
         listed_zones = self.account.once(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
         return sorted(set(zones) - listed_zones) if listed_zones else []
 
     def doubts(self, cluster: Cluster) -> ZoneDoubts:
-        """The zones of an existing or planned cluster that will probably get no HSM."""
+        """Return the zones of an existing or planned cluster that will probably get no HSM."""
         return zone_doubts(cluster, self.unlisted(cluster.subnets), self.connection.operations.all(), self.clock.now())
 
     def check_refusal(self, error: HsmctlError, before: Cluster, zone: str) -> None:
@@ -60,7 +60,7 @@ class HsmZones(Service):
 
 
 def _accepts_hsm(cluster: Cluster) -> bool:
-    """Whether nothing in the cluster's state explains a refusal."""
+    """Return whether nothing in the cluster's state explains a refusal."""
     if cluster.state is ClusterState.UNINITIALIZED:
         return not cluster.hsms
     is_changing = any(hsm.state in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS) for hsm in cluster.hsms)

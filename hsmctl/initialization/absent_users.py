@@ -17,7 +17,7 @@ def further_users(context: Context) -> list[str]:
 
 
 def absent_users(context: Context, cluster_users: Collection[str]) -> list[str]:
-    """Those of them that are not among the users of the cluster."""
+    """Return the further users of the context that the cluster does not have."""
     return [name for name in further_users(context) if name not in cluster_users]
 
 

@@ -81,12 +81,12 @@ class Activations(Service):
     def runners(self) -> Mapping[str, Runner]:
         """The runner of each step of an activation."""
         runners: dict[str, Runner] = {
-            ClusterAction.WRITE_SECRET: Runner(self._write, self._written, self._choose),
-            ClusterAction.ACTIVATE: Runner(self._activate, self._activated),
+            ClusterAction.WRITE_SECRET: Runner(self._write, self._find_written_password, self._choose),
+            ClusterAction.ACTIVATE: Runner(self._activate, self._find_activation),
             ClusterAction.PROVE_LOGIN: Runner(self._prove),
-            ClusterAction.CREATE_ADMIN: Runner(self._create, self._created),
+            ClusterAction.CREATE_ADMIN: Runner(self._create, self._find_created_admin),
         }
-        return {action: replace(runner, uses=_uses, upgrade=_upgraded) for action, runner in runners.items()}
+        return {action: replace(runner, uses=_uses, upgrade=_with_absolute_paths) for action, runner in runners.items()}
 
     def _check(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> None:
         if cluster.state is not ClusterState.INITIALIZED:
@@ -152,7 +152,7 @@ class Activations(Service):
         yield from self.use(Passwords).save(self._storage(step), self._unsaved.pop(SavedPassword.of(step.inputs).sink))
         return {}
 
-    def _written(self, step: Step, results: StepResults) -> StepResults | None:
+    def _find_written_password(self, step: Step, results: StepResults) -> StepResults | None:
         """Done if the place holds this step's password; earlier versions stored no digest of it."""
         password = self._storage(step).read()
         if password is None:
@@ -166,7 +166,7 @@ class Activations(Service):
         self.use(CliActivation).activate(self.account.cluster(results["cluster_id"]), password)
         return {}
 
-    def _activated(self, _: Step, results: StepResults) -> StepResults | None:
+    def _find_activation(self, _: Step, results: StepResults) -> StepResults | None:
         cluster = self.account.cluster(results["cluster_id"])
         if self.use(CliActivation).activated(cluster):
             return {}
@@ -188,7 +188,7 @@ class Activations(Service):
         self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new_admin.name, password)
         return {}
 
-    def _created(self, step: Step, results: StepResults) -> StepResults | None:
+    def _find_created_admin(self, step: Step, results: StepResults) -> StepResults | None:
         admins = self.use(CliActivation).admins(self.account.cluster(results["cluster_id"]))
         if AdminLogin.of(step.inputs).name in admins:
             return {}
@@ -206,7 +206,7 @@ def _uses(step: Step, _: StepResults) -> Uses:
     return replace(place_uses(*(step.inputs.get(name, "") for name in _SINKS)), settings=("first client",))
 
 
-def _upgraded(step: Step, plan: Plan) -> Step:
+def _with_absolute_paths(step: Step, plan: Plan) -> Step:
     """The step with absolute paths. Earlier versions stored them as typed, and in full in the texts of the plan."""
     absolute_sinks = {}
     for planned_step in plan.steps:

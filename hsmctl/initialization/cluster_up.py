@@ -165,7 +165,7 @@ class ClusterUp(Service):
         creation_proofs: Proofs,
         inherited: NewSettings | None,
     ) -> Plan:
-        """The second half of `plan`, on a connection that has the `inherited` settings of a restored cluster."""
+        """Finish `plan` on a connection that has the `inherited` settings of a restored cluster."""
         hosts = self.use(UpHosts).choose(cluster, may_switch=bool(request.switch_client))
         anchor = self._anchor(cluster, request, hosts)
         target = self._target(cluster, request, new, hosts, anchor)
@@ -453,7 +453,7 @@ class ClusterUp(Service):
         return admin, missing_users
 
     def _wanted_users(self, cluster: Cluster, request: UpRequest, host: str) -> list[PlannedUser]:
-        """The first admin, a second one if its password has a place, and the context's crypto user."""
+        """Return the first admin, a second one if its password has a place, and the context's crypto user."""
         passwords = self.use(Passwords)
         context = self.connection.context_of(cluster)
         if not context.user or context.password is None:
@@ -471,7 +471,7 @@ class ClusterUp(Service):
         return users
 
     def _admin_sink(self, cluster: Cluster, request: UpRequest) -> str:
-        """The place of the first admin's password; it can be empty only for a cluster that is activated."""
+        """Return the place of the first admin's password; it can be empty only for a cluster that is activated."""
         passwords = self.use(Passwords)
         sink = passwords.place(FIRST_ADMIN, request.sink, cluster)
         if not sink and self.context.conveniences.own_secrets:

@@ -169,7 +169,7 @@ class Initializations(Service):
     def plan(
         self, cluster: Cluster, choice: Mapping[str, str], identity: Mapping[str, str], allow_unreachable: str = ""
     ) -> Plan:
-        """All remaining steps of the initialization: HSM, CSR, verification, signature, submission.
+        """Plan all remaining steps of the initialization: HSM, CSR, verification, signature, submission.
 
         `choice` is the CA; `identity` names the root certificates, or as `skip` the reason to skip verification.
 
@@ -280,7 +280,7 @@ class Initializations(Service):
             ClusterAction.WAIT_CSR: Runner(self._run_fetch),
             ClusterAction.VERIFY_IDENTITY: Runner(self._run_verify, uses=lambda step, _: verify_uses(step)),
             ClusterAction.SIGN_CSR: Runner(self._run_sign, uses=self._sign_uses, secrets=self._sign_secrets),
-            ClusterAction.INITIALIZE: Runner(self._run_submit, self._submitted),
+            ClusterAction.INITIALIZE: Runner(self._run_submit, self._find_submission),
         }
 
     @property
@@ -386,7 +386,7 @@ class Initializations(Service):
         )
         return {}
 
-    def _submitted(self, _: Step, results: StepResults) -> StepResults | None:
+    def _find_submission(self, _: Step, results: StepResults) -> StepResults | None:
         """Done if the cluster was initialized with our certificate.
 
         Raises:

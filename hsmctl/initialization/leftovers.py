@@ -103,7 +103,7 @@ class Leftovers(Service):
                 yield f"{sentence}; once no backup or restored copy needs it, in any region or account: " + removal
 
     def _places(self, cluster: Cluster) -> dict[str, str]:
-        """The users by the places of their passwords: those in the context, and those that operations have used."""
+        """Return the users by the places of their passwords, from the context and from earlier operations."""
         context = self.connection.context_of(cluster)
         sources = sources_by_user(context.user, context)
         users_by_place = {self.use(Passwords).place_of(source, user): user for user, source in sources.items()}

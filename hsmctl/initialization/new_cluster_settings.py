@@ -44,7 +44,7 @@ class NewClusterSettings(Service):
         return NewSettings(about=" and ".join(subjects), values=values, section=self._section(cluster))
 
     def inherited(self, cluster: Cluster, original: Cluster) -> NewSettings | None:
-        """The users, passwords and CA of the original, where the restored cluster would get others."""
+        """Return the users, passwords and CA of the original, where the restored cluster would get others."""
         wanted = self.connection.context_of(original)
         present = self.connection.context_of(cluster)
         section = self._section(cluster)

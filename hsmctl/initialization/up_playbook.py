@@ -112,7 +112,7 @@ class UpSteps(Service):
         return {}
 
     def _create_hsm(self, create: Run, step: Step, results: StepResults) -> Wait[StepResults]:
-        """It is UNCONFIRMED whether AWS creates several HSMs at once; if it refuses, wait for the others first."""
+        """Create an HSM. Whether AWS creates several at once is UNCONFIRMED; if it refuses, wait for the others."""
         try:
             return (yield from create(step, results))
         except CloudHsmRefusal:

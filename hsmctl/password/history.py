@@ -56,7 +56,7 @@ class ReplacedPasswords(Service):
                 )
 
     def last_change(self, cluster_id: str, user: str) -> LastChange | None:
-        """The last time that hsmctl set this user's password; None if the journal has no such step."""
+        """Return the last time that hsmctl set this user's password; None if the journal has no such step."""
         for operation in reversed(self.connection.operations.all()):
             for record in operation.steps:
                 inputs = record.step.inputs
@@ -101,7 +101,7 @@ def source_text(source: Source | None) -> str:
 
 
 def real_place(text: str) -> str:
-    """One spelling for each store; empty if the text names none."""
+    """Normalize a place, so that each store has one spelling; return "" if the text names none."""
     kind, _, where = text.partition(":")
     if kind == SourceKind.FILE:
         return f"{kind}:{os.path.realpath(where)}"

@@ -29,7 +29,7 @@ def password_statements(
     crypto_users: Collection[str] = (),
     readable: Sequence[Source] = (),
 ) -> Iterator[Statement]:
-    """What a role needs for the passwords in AWS; the `sinks` can be read and saved, the `readable` only read.
+    """Yield what a role needs for the passwords in AWS; the `sinks` can be read and saved, the `readable` only read.
 
     Every role that uses keys reads the passwords of the context's crypto users and of these further `crypto_users`. A
     provisioner reads and saves all passwords, break-glass reads all, and the role kms reads all and saves that of
@@ -68,7 +68,7 @@ def password_statements(
 
 
 def users_of_unknown_role(role: PolicyRole, context: Context) -> set[str]:
-    """Those under `passwords` whose secrets the role needs if they are crypto users, and must not get if admins."""
+    """Return the users under `passwords` whose secrets the role needs as crypto users, but must not get as admins."""
     if role is PolicyRole.BACKUP or role in _SETTERS:
         return set()
     users = set()

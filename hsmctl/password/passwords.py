@@ -53,7 +53,7 @@ class Passwords(Service):
 
     @property
     def home(self) -> Location:
-        """Where the context looks up the name of a secret or a parameter."""
+        """Return where the context looks up the name of a secret or a parameter."""
         return Location(self.context.region, self.context.account_id)
 
     def place_of(self, source: Source | None, user: str) -> str:
@@ -198,7 +198,7 @@ class Passwords(Service):
         return cast("Secret", password)
 
     def operations_that_set(self, place: str) -> list[Operation]:
-        """The operations in the journal that have changed something with the password in a place."""
+        """Return the operations in the journal that have changed something with the password in a place."""
         return [operation for operation in self.connection.operations.all() if _has_set(operation, place, self.home)]
 
     def _make_cluster_folder(self, place: str) -> None:

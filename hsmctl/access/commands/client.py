@@ -123,7 +123,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     if has_only_tokens(connection.context) and not cluster:
         return _check_token_hosts(session, hosts or _key_hosts(session, None), deadline)
     session.check_account(cluster)
-    target = _selected(session, cluster)
+    target = _select_cluster(session, cluster)
     rows: list[FindingRow] = []
     checked: set[Subject] = set()
     names = hosts or connection.host_names(target, connection.clients.names())
@@ -189,7 +189,9 @@ def add(
     connection = session.connection
     pair = _pair(client_cert, client_key)
     admissions = connection.use(ClientAdmissions)
-    return run_change(session, options, lambda: admissions.plan_add(_selected(session, cluster), host, peers, ca, pair))
+    return run_change(
+        session, options, lambda: admissions.plan_add(_select_cluster(session, cluster), host, peers, ca, pair)
+    )
 
 
 @verb("remove", "hsmctl -c prod client remove app2 --dry-run", "hsmctl -c prod client remove app2 --cluster orders")
@@ -206,7 +208,7 @@ def remove(session: Session, host: str, cluster: str | None, options: ChangeOpti
 
     connection = session.connection
     admissions = connection.use(ClientAdmissions)
-    return run_change(session, options, lambda: admissions.plan_remove(_selected(session, cluster), host))
+    return run_change(session, options, lambda: admissions.plan_remove(_select_cluster(session, cluster), host))
 
 
 @verb(
@@ -298,14 +300,14 @@ def install_ca(session: Session, host: str, ca: str, cluster: str | None, option
     return run_change(
         session,
         options,
-        lambda: connection.use(ClientSetups).plan_install_ca(_selected(session, cluster), host, ca),
+        lambda: connection.use(ClientSetups).plan_install_ca(_select_cluster(session, cluster), host, ca),
     )
 
 
 noun = Noun("client", "Check and configure client hosts.", list_clients, check, add, remove, configure, install_ca, fix)
 
 
-def _selected(session: Session, name: str | None) -> Cluster:
+def _select_cluster(session: Session, name: str | None) -> Cluster:
     """The cluster that is meant. Hosts are often set up between its initialization and its activation."""
     cluster = session.connection.account.only(name)
     session.out.risk = risk_of(cluster)
@@ -315,7 +317,7 @@ def _selected(session: Session, name: str | None) -> Cluster:
 def _key_hosts(session: Session, cluster: str | None) -> tuple[str, ...]:
     """The client hosts of the cluster, or without one those of the context."""
     connection = session.connection
-    target = _selected(session, cluster) if cluster else None
+    target = _select_cluster(session, cluster) if cluster else None
     return connection.host_names(target, connection.clients.names())
 
 
@@ -359,7 +361,7 @@ def _plan_for_hosts(
         cluster = session.trailing_cluster(hosts)
         if cluster:
             hosts = hosts[:1]
-    target = _selected(session, cluster)
+    target = _select_cluster(session, cluster)
     if len(hosts) == 1:
         return plan_one(target, hosts[0])
     title = f"{verb_name} the CloudHSM client of {some(hosts) or 'all hosts'} for {target.cluster_id}"

@@ -108,22 +108,22 @@ class Plan:
 
     @property
     def target(self) -> str:
-        """What is changed; only one operation at a time may change it. Also the name of its lock."""
+        """Return what is changed; only one operation at a time may change it. Also the name of its lock."""
         return self.cluster_id or self.subject or f"create-{self.region}"
 
     @property
     def destructive(self) -> bool:
-        """Whether any step cannot be undone."""
+        """Return whether any step cannot be undone."""
         return any(step.effect is Effect.DESTROY for step in self.steps)
 
     @property
     def unmet(self) -> tuple[Precondition, ...]:
-        """The preconditions that were not met when the plan was made."""
+        """Return the preconditions that were not met when the plan was made."""
         of_steps = (precondition for step in self.steps for precondition in step.preconditions)
         return tuple(precondition for precondition in (*self.preconditions, *of_steps) if not precondition.met)
 
     def waiving(self, reasons: Mapping[str, str]) -> Plan:
-        """The plan with unmet preconditions waived; `reasons` holds a reason by option, such as --allow-outage.
+        """Waive the plan's unmet preconditions; `reasons` holds a reason by option, such as --allow-outage.
 
         A reason that accepts unequal or lost keys also reaches the checks that are repeated before each deletion.
         """
@@ -137,12 +137,12 @@ class Plan:
 
     @property
     def confirmation(self) -> str:
-        """The characters that an operator types to confirm it: the end of the target's id, or a name."""
+        """Return the characters that an operator types to confirm it: the end of the target's id, or a name."""
         return self.confirmed_by or self.target[-CONFIRMED_BY:]
 
     @property
     def confirming_ids(self) -> tuple[str, ...]:
-        """The ids whose ends confirm it too: that of the one HSM that it deletes, and that of its cluster."""
+        """Return the ids whose ends confirm it too: that of the one HSM that it deletes, and that of its cluster."""
         hsm_ids = {step.inputs.get("hsm", "") for step in self.steps if step.effect is Effect.DESTROY}
         if self.confirmed_by or not hsm_ids or "" in hsm_ids:
             return ()
@@ -152,17 +152,17 @@ class Plan:
 
     @property
     def permissions(self) -> tuple[str, ...]:
-        """Every IAM action the plan calls, sorted."""
+        """Return every IAM action the plan calls, sorted."""
         return tuple(sorted({action for step in self.steps for action in step.permissions}))
 
 
 def confirms(typed: str, expected: str, ids: Iterable[str] = ()) -> bool:
-    """Whether a text is the expected one, or the end of one of these ids or names, or more of it."""
+    """Return whether a text is the expected one, or the end of one of these ids or names, or more of it."""
     return typed == expected or any(name.endswith(typed) and typed.endswith(name[-CONFIRMED_BY:]) for name in ids)
 
 
 def finality(undo_days: int, undone_by: str | None) -> str:
-    """What is said of a step that destroys."""
+    """Say whether and how a step that destroys can be undone."""
     if undone_by:
         return f"can be undone only with {undone_by}"
     if undo_days:
@@ -171,14 +171,14 @@ def finality(undo_days: int, undone_by: str | None) -> str:
 
 
 def confirmation_reason(steps: Iterable[Step]) -> str:
-    """Why these steps must be confirmed: what is said of the one that is hardest to undo. At least one destroys."""
+    """Say why steps must be confirmed, by the one that is hardest to undo. At least one of them destroys."""
     destroying = (step for step in steps if step.effect is Effect.DESTROY)
     hardest = min(destroying, key=lambda step: (bool(step.undone_by), step.undo_days))
     return f"it {finality(hardest.undo_days, hardest.undone_by)}"
 
 
 def plan_from_record(record: Mapping[str, Any]) -> Plan:
-    """The plan stored in a journal record.
+    """Return the plan stored in a journal record.
 
     Raises:
         KeyError, ValueError: the record holds no plan in this format.

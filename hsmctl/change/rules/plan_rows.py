@@ -17,7 +17,7 @@ _WAITS_FOR_PREVIOUS = ("wait-cluster", "wait-copy", "wait-deleted", "wait-gone",
 
 @dataclass(frozen=True, slots=True)
 class PlanRow:
-    """One row of a plan that is shown."""
+    """Holds one row of a plan as it is shown."""
 
     number: int
     step: Step
@@ -48,7 +48,7 @@ def plan_rows(steps: Sequence[Step]) -> list[PlanRow]:
 
 
 def row_state(states: Sequence[StepState]) -> StepState:
-    """The state of a row whose steps have these; the result of a request is not known before its wait has ended."""
+    """Combine the states of a row's steps; the result of a request is not known before its wait has ended."""
     if states[0] is not StepState.DONE:
         return states[0]
     return StepState.UNCERTAIN if states[-1] is StepState.PLANNED else states[-1]

@@ -19,7 +19,7 @@ def is_summarized(plan: Plan) -> bool:
 
 
 def summarized(plan: Plan) -> Plan:
-    """The plan to show; it must not be run. A short plan is returned unchanged."""
+    """Return the plan to show; it must not be run. A short plan is returned unchanged."""
     if not is_summarized(plan):
         return plan
     steps_by_group: dict[str | int, list[Step]] = {}

@@ -58,7 +58,7 @@ class Precondition:
 
     @property
     def is_partial(self) -> bool:
-        """Whether it lets the plan go on, although it was not fully checked. It is shown without a tick."""
+        """Return whether it lets the plan go on, although it was not fully checked. It is shown without a tick."""
         return self.holds and self.unknown
 
     @property
@@ -78,7 +78,7 @@ class Precondition:
             raise Conflict(self.refusal, self.why, self.fix)
 
     def accepting_unchecked_keys(self, reason: str) -> Precondition:
-        """The precondition whose reader goes on for this reason if it cannot check the keys before a deletion."""
+        """Let the precondition's reader go on for this reason if it cannot check the keys before a deletion."""
         reasons = {name: self.inputs[name] or reason for name in REASON_INPUTS if name in self.inputs}
         return replace(self, inputs={**self.inputs, **reasons})
 

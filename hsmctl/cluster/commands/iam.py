@@ -155,7 +155,7 @@ noun = Noun("iam", "Print IAM policies.", show_policy)
 
 
 def _aws_sources(option: str, places: tuple[str, ...]) -> list[Source]:
-    """The secrets and parameters that an option names, for every cluster."""
+    """Return the secrets and parameters that an option names, for every cluster."""
     sources = [source for place in places if (source := aws_source(place.replace(PLACEHOLDER, "*")))]
     if len(sources) < len(places):
         raise UsageError(option, "only secrets and parameters need permissions", "secretsmanager:NAME or ssm:NAME")

@@ -15,7 +15,7 @@ from hsmctl.cluster.parked import ParkedClusters
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParkedCluster:
-    """A cluster that has no HSM on purpose, so that there was nothing to check."""
+    """Describes a cluster that has no HSM on purpose, so that there was nothing to check."""
 
     cluster_id: str
     says: str

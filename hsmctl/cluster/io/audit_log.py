@@ -99,7 +99,7 @@ class AwsAuditLog(Service):
 def readable_logs(
     connection: Connection, cluster_id: str, hsm_ids: Sequence[str], since: datetime, until: datetime, deadline: float
 ) -> Mapping[str, Sequence[AuditEntry]]:
-    """The entries of those HSMs whose logs can be read by the deadline, a monotonic time."""
+    """Return the entries of those HSMs whose logs can be read by the deadline, a monotonic time."""
     audit = connection.use(AwsAuditLog)
 
     def read(hsm_id: str) -> Sequence[AuditEntry]:

@@ -51,11 +51,11 @@ def parse_certificate(name: str, pem: str | None) -> NamedCertificate:
         Denied: the text is missing or not a certificate.
     """
     if not pem:
-        raise _unverified(f"the {name} is missing: CloudHSM shows it only until the cluster is initialized")
+        raise _verification_error(f"the {name} is missing: CloudHSM shows it only until the cluster is initialized")
     try:
         return NamedCertificate(name, x509.load_pem_x509_certificate(pem.encode()))
     except ValueError as error:
-        raise _unverified(f"the {name} is not a PEM certificate") from error
+        raise _verification_error(f"the {name} is not a PEM certificate") from error
 
 
 def issuing_root(name: str, files: Iterable[bytes], issued: NamedCertificate) -> NamedCertificate:
@@ -107,16 +107,16 @@ def verify_csr(csr: str | None, owner: NamedCertificate) -> Statement:
         Denied: one of the two is not true.
     """
     if not csr:
-        raise _unverified("the certificate signing request is missing")
+        raise _verification_error("the certificate signing request is missing")
     try:
         request = x509.load_pem_x509_csr(csr.encode())
     except ValueError as error:
-        raise _unverified("the certificate signing request is not PEM") from error
+        raise _verification_error("the certificate signing request is not PEM") from error
     if not request.is_signature_valid:
-        raise _unverified("the certificate signing request is not signed by its own key")
+        raise _verification_error("the certificate signing request is not signed by its own key")
     key = request.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     if key != owner.certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo):
-        raise _unverified(f"the key of the certificate signing request does not match the {owner.name}")
+        raise _verification_error(f"the key of the certificate signing request does not match the {owner.name}")
     return Statement(f"the certificate signing request is for the key of the {owner.name} and signed by it")
 
 
@@ -137,7 +137,7 @@ def _origin(root: NamedCertificate) -> str:
     names = [str(attribute.value) for attribute in root.certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     published = [PUBLISHED_ROOTS[name] for name in names if name in PUBLISHED_ROOTS]
     if published and root.fingerprint not in published:
-        raise _unverified(f"the {root.name} is not the certificate {names[0]} that AWS publishes")
+        raise _verification_error(f"the {root.name} is not the certificate {names[0]} that AWS publishes")
     return "that AWS publishes" if published else "given"
 
 
@@ -161,10 +161,10 @@ def _is_issued(issued: NamedCertificate, issuer: NamedCertificate) -> bool:
 def _check_issued(issued: NamedCertificate, issuer: NamedCertificate) -> None:
     """Refuse a certificate that names another issuer or was signed by another key, and a weak signature."""
     if hash_name := weak_hash(issued.certificate):
-        raise _unverified(f"the {issued.name} has a weak signature ({hash_name})")
+        raise _verification_error(f"the {issued.name} has a weak signature ({hash_name})")
     if not _is_issued(issued, issuer):
         issuer_name = "itself" if issued is issuer else f"the {issuer.name}"
-        raise _unverified(f"the {issued.name} is not issued by {issuer_name}")
+        raise _verification_error(f"the {issued.name} is not issued by {issuer_name}")
 
 
 def _check_authority(issuer: NamedCertificate) -> None:
@@ -174,7 +174,7 @@ def _check_authority(issuer: NamedCertificate) -> None:
     except x509.ExtensionNotFound:
         return
     if not constraints.ca:
-        raise _unverified(f"the {issuer.name} is not allowed to issue certificates")
+        raise _verification_error(f"the {issuer.name} is not allowed to issue certificates")
 
 
 def _check_dates(named: NamedCertificate, moment: datetime) -> None:
@@ -185,13 +185,15 @@ def _check_dates(named: NamedCertificate, moment: datetime) -> None:
 
 def _check_end(named: NamedCertificate, moment: datetime) -> None:
     if moment > named.certificate.not_valid_after_utc:
-        raise _unverified(f"the {named.name} expired on {named.certificate.not_valid_after_utc:%Y-%m-%d}")
+        raise _verification_error(f"the {named.name} expired on {named.certificate.not_valid_after_utc:%Y-%m-%d}")
 
 
 def _check_start(named: NamedCertificate, moment: datetime) -> None:
     if moment < named.certificate.not_valid_before_utc:
-        raise _unverified(f"the {named.name} is valid only from {named.certificate.not_valid_before_utc:%Y-%m-%d}")
+        raise _verification_error(
+            f"the {named.name} is valid only from {named.certificate.not_valid_before_utc:%Y-%m-%d}"
+        )
 
 
-def _unverified(why: str) -> Denied:
+def _verification_error(why: str) -> Denied:
     return Denied("hardware not verified", why, _HINT)

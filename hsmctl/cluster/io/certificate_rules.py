@@ -70,7 +70,7 @@ class CertificateChecker:
 
         document = _parsed(certificate)
         if not isinstance(document, x509.Certificate):
-            raise _refused("it is a CSR, not a certificate")
+            raise _refusal("it is a CSR, not a certificate")
         return CertificateSummary(
             subject=document.subject.rfc4514_string(),
             issuer=document.issuer.rfc4514_string(),
@@ -79,7 +79,7 @@ class CertificateChecker:
         )
 
     def weak_hash(self, certificate: str) -> str:
-        """The weak hash with which a certificate is signed; empty if it is not weak, or the text is empty."""
+        """Return the weak hash with which a certificate is signed; empty if it is not weak, or the text is empty."""
         return weak_hash(_chain(certificate)[0]) if certificate else ""
 
     def check_anchor(self, anchor: str, moment: datetime) -> None:
@@ -99,15 +99,15 @@ class CertificateChecker:
         request = _parsed(csr)
         certificate = _parsed(signed)
         if not isinstance(request, x509.CertificateSigningRequest) or not isinstance(certificate, x509.Certificate):
-            raise _refused("a CSR and a certificate are needed, and one of the files holds something else")
+            raise _refusal("a CSR and a certificate are needed, and one of the files holds something else")
         if _key(request) != _key(certificate):
-            raise _refused("the key of the signed certificate does not match the CSR")
+            raise _refusal("the key of the signed certificate does not match the CSR")
         chain = _chain(anchor)
         _check_chain((certificate, *chain), moment)
         for authority in chain:
             _check_authority(authority)
         if len(signed) > MOST_BYTES_OF_ONE:
-            raise _refused(f"the signed certificate is longer than {MOST_BYTES_OF_ONE // 1024} KB")
+            raise _refusal(f"the signed certificate is longer than {MOST_BYTES_OF_ONE // 1024} KB")
         expires = min(_expiry_dates((certificate, *chain)))
         sentences = [
             f"the signed certificate has the CSR's key, SHA-256 {self.fingerprint(signed)}",
@@ -168,7 +168,7 @@ def _parsed(document: str) -> x509.Certificate | x509.CertificateSigningRequest:
             return x509.load_pem_x509_csr(document.encode())
         return x509.load_pem_x509_certificates(document.encode())[0]
     except (ValueError, IndexError) as error:
-        raise _refused("a document is neither a PEM certificate nor a CSR") from error
+        raise _refusal("a document is neither a PEM certificate nor a CSR") from error
 
 
 def _chain(anchor: str) -> list[x509.Certificate]:
@@ -176,15 +176,15 @@ def _chain(anchor: str) -> list[x509.Certificate]:
     from cryptography import x509
 
     if len(anchor) > MOST_BYTES:
-        raise _refused(f"the trust anchor is longer than {MOST_BYTES // 1024} KB")
+        raise _refusal(f"the trust anchor is longer than {MOST_BYTES // 1024} KB")
     try:
         chain = x509.load_pem_x509_certificates(anchor.encode())
     except ValueError as error:
-        raise _refused("the trust anchor is not PEM") from error
+        raise _refusal("the trust anchor is not PEM") from error
     if len(chain) == 1 and len(anchor) > MOST_BYTES_OF_ONE:
-        raise _refused(f"a single root certificate has at most {MOST_BYTES_OF_ONE // 1024} KB")
+        raise _refusal(f"a single root certificate has at most {MOST_BYTES_OF_ONE // 1024} KB")
     if len(chain) > MOST_CERTIFICATES:
-        raise _refused(f"the trust anchor has {len(chain)} certificates, {MOST_CERTIFICATES} are allowed")
+        raise _refusal(f"the trust anchor has {len(chain)} certificates, {MOST_CERTIFICATES} are allowed")
     return chain
 
 
@@ -195,18 +195,18 @@ def _check_chain(chain: Sequence[x509.Certificate], moment: datetime) -> None:
             raise _wrong_issuer(issued, issuer, chain)
     for certificate in chain:
         if not certificate.not_valid_before_utc <= moment <= certificate.not_valid_after_utc:
-            raise _refused(f"{_name(certificate)} is not valid today")
+            raise _refusal(f"{_name(certificate)} is not valid today")
         algorithm = certificate.signature_hash_algorithm
         hash_name = algorithm.name if algorithm else "none"
         if hash_name not in _HASHES:
-            raise _refused(f"{_name(certificate)} is signed with {hash_name}, CloudHSM needs SHA-2")
+            raise _refusal(f"{_name(certificate)} is signed with {hash_name}, CloudHSM needs SHA-2")
 
 
 def _wrong_issuer(issued: x509.Certificate, issuer: x509.Certificate, chain: Sequence[x509.Certificate]) -> Conflict:
     issuer_name = "itself" if issued is issuer else _name(issuer)
     why = f"{_name(issued)} is not issued by {issuer_name}"
     if any(certificate.subject == issued.issuer for certificate in chain):
-        return _refused(why)
+        return _refusal(why)
     return Conflict(
         "certificate refused",
         f"{why}; the certificate of its issuer, {issued.issuer.rfc4514_string()}, is missing",
@@ -222,15 +222,15 @@ def _check_authority(authority: x509.Certificate) -> None:
     is_accepted_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size in _BITS
     is_accepted_ec = isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES
     if not is_accepted_rsa and not is_accepted_ec:
-        raise _refused(f"the key of {_name(authority)} is neither RSA 2048, 3072, 4096 nor EC P-256, P-384, P-521")
+        raise _refusal(f"the key of {_name(authority)} is neither RSA 2048, 3072, 4096 nor EC P-256, P-384, P-521")
     try:
         constraints = authority.extensions.get_extension_for_class(x509.BasicConstraints).value
     except x509.ExtensionNotFound:
         if len(authority.extensions):
-            raise _refused(f"{_name(authority)} has extensions and no Basic Constraints") from None
+            raise _refusal(f"{_name(authority)} has extensions and no Basic Constraints") from None
         return
     if not constraints.ca:
-        raise _refused(f"{_name(authority)} is not a CA")
+        raise _refusal(f"{_name(authority)} is not a CA")
 
 
 def _expiry_dates(chain: Sequence[x509.Certificate]) -> list[datetime]:
@@ -247,5 +247,5 @@ def _name(certificate: x509.Certificate) -> str:
     return certificate.subject.rfc4514_string() or "a certificate without a name"
 
 
-def _refused(why: str) -> Conflict:
+def _refusal(why: str) -> Conflict:
     return Conflict("certificate refused", why, Command("cluster init status", cluster=SAME_CLUSTER))

@@ -71,7 +71,7 @@ class CustomerCas:
 
 
 def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificate:
-    """The CA certificate, which must have issued the cluster's certificate.
+    """Return the CA certificate, which must have issued the cluster's certificate.
 
     Raises:
         Conflict: the text is not a certificate, or did not issue the cluster's; the error gives the hint.

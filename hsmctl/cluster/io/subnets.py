@@ -33,7 +33,7 @@ class AwsClusterPlacement(Service):
         return tuple(_subnet(subnet) for subnet in subnets)
 
     def hsm_zones(self) -> frozenset[str]:
-        """The zones of CloudHSM's VPC endpoint service, in which AWS's samples place HSMs; none if EC2 does not say."""
+        """Return the zones of CloudHSM's VPC endpoint service, where AWS's samples place HSMs; none if unknown."""
         try:
             with translated("ec2:DescribeVpcEndpointServices"):
                 name = f"com.amazonaws.{self.plane.region}.cloudhsmv2"

@@ -176,7 +176,7 @@ def was_restored_within(cluster: Cluster, now: datetime, period: timedelta) -> b
 
 
 def with_parking(backup_age: BackupAge, parking: Parking | None) -> BackupAge:
-    """The backup of a parked cluster may be old, but must last."""
+    """Judge the backup of a parked cluster, which may be old but must not expire."""
     if parking is None:
         return backup_age
     freshness = Freshness.AT_RISK if parking.risk else Freshness.NOT_APPLICABLE

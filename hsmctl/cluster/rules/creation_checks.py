@@ -115,7 +115,7 @@ def _holds_without(offenders: Sequence[str], *, what: str, problem: str, fix: st
 
 
 def quota_check(cluster_count: int, quota: Quota) -> Precondition:
-    """The quota allows one more cluster; the documented default never refuses: the account can have a higher one."""
+    """Check that the quota allows one more cluster. The documented default never refuses: it may have been raised."""
     origin = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
     return Precondition(
         what="the account's quota allows one more cluster",
@@ -141,7 +141,7 @@ def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota) -> Preconditi
 
 
 def zones_check(subnets: Sequence[ClusterSubnet], unlisted_zones: Sequence[str] = ()) -> Precondition:
-    """The subnets are in two zones with CloudHSM: subnets cannot be added to a cluster later."""
+    """Check that the subnets are in two zones with CloudHSM: subnets cannot be added to a cluster later."""
     zones = sorted({subnet.zone for subnet in subnets})
     return Precondition(
         what="the subnets span at least 2 AZs",

@@ -12,27 +12,27 @@ REDUNDANT = 2
 
 @dataclass(frozen=True, slots=True)
 class IntendedSize:
-    """The settings `min_hsms` and `min_azs` of one cluster; None where the operator has stated nothing."""
+    """Holds the settings `min_hsms` and `min_azs` of one cluster; None where the operator has stated nothing."""
 
     min_hsms: int | None = None
     min_azs: int | None = None
 
     @property
     def hsms(self) -> int:
-        """The fewest ACTIVE HSMs that raise no alarm."""
+        """Return the fewest ACTIVE HSMs that raise no alarm."""
         if self.min_hsms is None:
             return REDUNDANT
         return self.min_hsms
 
     @property
     def zones(self) -> int:
-        """The fewest AZs with an ACTIVE HSM that raise no alarm, unless the cluster is parked."""
+        """Return the fewest AZs with an ACTIVE HSM that raise no alarm, unless the cluster is parked."""
         if self.min_azs is None:
             return min(self.hsms, REDUNDANT)
         return self.min_azs
 
     def is_met_by(self, cluster: Cluster) -> bool:
-        """Whether the cluster has enough ACTIVE HSMs in enough AZs."""
+        """Return whether the cluster has enough ACTIVE HSMs in enough AZs."""
         return len(cluster.active_hsms) >= self.hsms and len(active_zones(cluster)) >= self.zones
 
     def lowered_settings(self, cluster: Cluster) -> dict[str, str]:

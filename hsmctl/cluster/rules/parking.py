@@ -26,7 +26,7 @@ _WITHOUT_KEYS = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS, HsmSt
 
 @dataclass(frozen=True, slots=True)
 class Parking:
-    """Where the keys are while a cluster has no HSM on purpose."""
+    """Says where the keys are while a cluster has no HSM on purpose."""
 
     backup: Backup | None
     """The READY backup that has them."""
@@ -36,14 +36,14 @@ class Parking:
 
     @property
     def says(self) -> str:
-        """The state of the cluster, to follow its name."""
+        """Return the state of the cluster, to follow its name."""
         if self.backup is None:
             return "parked without HSMs"
         return f"parked without HSMs; its keys are in {self.backup.backup_id}"
 
     @property
     def warning(self) -> str:
-        """The risk with what to do about it."""
+        """Return the risk with what to do about it."""
         return f"{self.risk}: " + str(self.fix)
 
 
@@ -72,7 +72,7 @@ def find_parking(
 
 
 def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Parking:
-    """Only the newest backup has every key, so an older one does not make up for its deletion."""
+    """Judge the newest backup. Only it has every key, so an older one does not make up for its deletion."""
     restorable = [backup for backup in backups if backup.state in _RESTORABLE]
     last = max(restorable, key=lambda backup: str(backup.created), default=None)
     if last is None:
@@ -92,7 +92,7 @@ def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetim
 
 
 def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], backups: Sequence[Backup]) -> bool:
-    """Whether the journal has the deletion of the last HSM, and the backup of that HSM still exists.
+    """Return whether the journal has the deletion of the last HSM, and the backup of that HSM still exists.
 
     A later backup means that the cluster has had HSMs again, and that something else removed them.
     """
@@ -110,7 +110,7 @@ def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], back
 
 
 def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[str, Sequence[str]]:
-    """By zone, the addresses that the HSMs had when the cluster was last parked, and that new HSMs should ask for.
+    """Return by zone the addresses from before the cluster was last parked, which new HSMs should ask for.
 
     Each is asked for once, so that an address that AWS cannot give does not stop every attempt.
     """
@@ -128,7 +128,7 @@ def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[
 
 
 def address_advice(cluster: Cluster, client: ClientState) -> str:
-    """Whether a client host needs new addresses; empty if it is no client of this cluster."""
+    """Say whether a client host needs new addresses; return nothing if it is no client of this cluster."""
     hsm_addresses = {address for hsm in cluster.active_hsms for address in (hsm.address, hsm.address6) if address}
     host = client.host
     configurations = [component.configuration for component in client.components]
@@ -145,7 +145,7 @@ def address_advice(cluster: Cluster, client: ClientState) -> str:
 
 
 def _last_parking(cluster: Cluster, operations: Sequence[Operation]) -> tuple[Operation | None, Sequence[Operation]]:
-    """The last operation that deleted the cluster's last HSM, and the operations on the cluster after it."""
+    """Return the last operation that deleted the cluster's last HSM, and the operations on the cluster after it."""
     on_cluster = [operation for operation in operations if operation.plan.cluster_id == cluster.cluster_id]
     indexes = [index for index, operation in enumerate(on_cluster) if _is_parking(operation)]
     if not indexes:

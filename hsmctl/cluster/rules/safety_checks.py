@@ -137,7 +137,7 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
 
 
 def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
-    """Two ACTIVE HSMs remain."""
+    """Check that two ACTIVE HSMs remain."""
     count = sum(leaving.left(cluster).values())
     takes_active = leaving.takes_active(cluster)
     remaining = counted(count, "ACTIVE HSM")
@@ -157,7 +157,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
 
 
 def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
-    """The remaining HSMs are in two zones, or the cluster was already in one zone only."""
+    """Check that the remaining HSMs are in two zones, unless the cluster was already in one zone only."""
     zones_before = len({hsm.zone for hsm in cluster.active_hsms})
     zones_after = sum(1 for count in leaving.left(cluster).values() if count)
     what = f"the cluster will span {counted(zones_after, 'AZ')}"
@@ -179,7 +179,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
 
 
 def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: datetime) -> Precondition:
-    """The cluster has a recent READY backup: without HSMs its keys exist only there."""
+    """Check that the cluster has a recent READY backup: without HSMs its keys exist only there."""
     base = Precondition(
         key=SafetyCheck.BACKUP,
         what=f"there is a READY backup from the last {MOST_FRESH.total_seconds() / 3600:.0f} h",
@@ -260,7 +260,7 @@ def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str
 
 
 def supports_type(host: str, state: Outcome[ClientState], hsm_type: str) -> Precondition:
-    """The components of the SDK on a client host can connect to HSMs of this type."""
+    """Check that the components of the SDK on a client host can connect to HSMs of this type."""
     check = Command("client check", host, cluster=SAME_CLUSTER)
     base = Precondition(
         what=f"the SDK on {host} supports {hsm_type}",
@@ -325,7 +325,7 @@ def unreadable(base: Precondition, failed: Failed) -> Precondition:
 def equal_counts(
     active_ids: Sequence[str], samples: Outcome[Samples], now: datetime, *, can_wait: bool = False
 ) -> Precondition:
-    """No ACTIVE HSM is behind another by more token keys than those on their way explain.
+    """Check that no ACTIVE HSM is behind another by more token keys than those on their way explain.
 
     The first counts of a new HSM show only large gaps on a busy cluster; a step that `can_wait` waits for more.
     """
@@ -347,7 +347,7 @@ def equal_counts(
         return unreadable(base, samples)
     counts = _current_counts(samples.value, active_ids, now)
     if uncounted_ids := {*active_ids} - counts.keys():
-        return _uncounted(base, uncounted_ids)
+        return _unknown_without_count(base, uncounted_ids)
     gaps = present_gaps(counts, now)
     last_counts = latest_together(recent({hsm_id: samples.value[hsm_id] for hsm_id in active_ids}, now))
     counts_text = ", ".join(f"{hsm_id} {count}" for hsm_id, count in sorted(last_counts.items()))
@@ -392,7 +392,7 @@ def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[S
 
 
 def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Samples], now: datetime) -> Precondition:
-    """No removed HSM is ahead of all remaining ones: it would hold the last copy of some keys.
+    """Check that no removed HSM is ahead of all remaining ones: it would hold the last copy of some keys.
 
     --allow-unequal waives this only if the keys could not be counted, never if the counts show a last copy.
     """
@@ -441,14 +441,14 @@ def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Sample
         )
         return replace(base, why="; ".join(fuller_hsms), fix=fix, waiver=LAST_COPY_WAIVER)
     if uncounted_ids:
-        return _uncounted(uncounted, uncounted_ids)
+        return _unknown_without_count(uncounted, uncounted_ids)
     if smallest > 1:
         return replace(base, holds=True, unknown=True, why=f"the counts can miss a gap of fewer than {smallest:,} keys")
     return replace(base, holds=True)
 
 
 def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondition:
-    """The planned result of `most_keys_remain`, where only counts can show a last copy: they may predate a loss."""
+    """Return the planned `most_keys_remain` where only counts can show a last copy: they may predate a loss."""
     new_counts = "CloudWatch to count the keys again, which takes a few minutes"
     check = replace(check, inputs={**check.inputs, AWAITS_COUNTS: unchecked_reason, WAITS_FOR: new_counts})
     if not check.holds:
@@ -459,7 +459,7 @@ def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondit
 
 
 def counted_before(since: datetime, hsm_ids: Collection[str], samples: Samples, now: datetime) -> list[str]:
-    """Those of these HSMs that report counts, but none yet for a minute that began at `since` or later."""
+    """Return the HSMs that report counts, but none yet for a minute that began at `since` or later."""
     return [hsm_id for hsm_id, counts in _current_counts(samples, hsm_ids, now).items() if max(counts) < since]
 
 
@@ -483,5 +483,5 @@ def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -
     return by_minute(samples, sorted(hsm_id for hsm_id in hsm_ids if hsm_id in reporting))
 
 
-def _uncounted(base: Precondition, hsm_ids: Collection[str]) -> Precondition:
+def _unknown_without_count(base: Precondition, hsm_ids: Collection[str]) -> Precondition:
     return replace(base, unknown=True, why=f"CloudWatch has no key count for {', '.join(sorted(hsm_ids))}")

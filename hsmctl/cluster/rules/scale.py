@@ -32,7 +32,7 @@ def emptiest_zones(
     blocked: Mapping[str, int] | None = None,
     avoided: Collection[str] = (),
 ) -> tuple[str, ...]:
-    """The zones for `count` more HSMs that keep the zones balanced, the emptiest first, then the `preferred`.
+    """Return the zones for `count` more HSMs that keep the zones balanced, the emptiest first, then the `preferred`.
 
     `blocked` counts by zone the clients that cannot reach it; only the zones that most clients reach are used. The
     `avoided` get none.
@@ -61,7 +61,7 @@ def balanced_counts(
     blocked: Mapping[str, int] | None = None,
     avoided: Collection[str] = (),
 ) -> dict[str, int]:
-    """By zone, how many of `total` HSMs it should have: balanced, and with as few changes as possible.
+    """Spread `total` HSMs evenly over the zones, with as few changes as possible.
 
     Among equal zones, those with the fewest `blocked` clients get an HSM first, then the `preferred`. The `avoided`
     get no more than they have.

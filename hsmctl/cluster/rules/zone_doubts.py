@@ -21,19 +21,19 @@ _REMEMBERED = timedelta(days=1)
 
 @dataclass(frozen=True, slots=True)
 class ZoneDoubts:
-    """Why each of a cluster's doubtful zones may get no HSM; the one that failed last comes last."""
+    """Says why each doubtful zone of a cluster may get no HSM; the one that failed last comes last."""
 
     cluster: Cluster
     reasons: Mapping[str, str]
 
     @property
     def avoided(self) -> tuple[str, ...]:
-        """The zones that hsmctl does not choose. If all are doubtful, they take turns."""
+        """Return the zones that hsmctl does not choose. If all are doubtful, they take turns."""
         zones = tuple(self.reasons)
         return zones[1:] if len(zones) == len(self.cluster.subnets) else zones
 
     def warnings(self, new_zones: Collection[str]) -> Iterator[str]:
-        """What a plan says that creates HSMs in these zones."""
+        """Yield what a plan says that creates HSMs in these zones."""
         for zone, reason in self.reasons.items():
             if zone in new_zones:
                 yield f"{reason}, so it may refuse the new HSM there"
@@ -42,7 +42,7 @@ class ZoneDoubts:
 
 
 def unlisted_reason(zone: str) -> str:
-    """What is said of a zone in which CloudHSM has no VPC endpoint."""
+    """Return what is said of a zone in which CloudHSM has no VPC endpoint."""
     return f"AWS does not list CloudHSM in {zone}"
 
 

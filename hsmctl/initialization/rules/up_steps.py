@@ -191,7 +191,7 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
 
 
 def _new_hsm_steps(cluster: Cluster, target: UpTarget) -> list[tuple[Step, Step]]:
-    """For each HSM that is missing, the step that creates it and the one that waits for it."""
+    """Return for each missing HSM the step that creates it and the one that waits for it."""
     hsm_count = len(existing_hsms(cluster))
     counts = Counter(hsm_counts(cluster))
     zones = emptiest_zones(cluster, max(0, target.hsms - hsm_count), target.old_addresses, avoided=target.avoided_zones)

@@ -14,13 +14,13 @@ _RANDOM_END = re.compile(r"-[A-Za-z0-9]{6}$")
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """Where a secret is, or where a name is looked up. What is unknown is empty."""
+    """Says where a secret is, or where a name is looked up. What is unknown is empty."""
 
     region: str = ""
     account: str = ""
 
     def differs_from(self, other: Location) -> bool:
-        """Whether they are known to be two."""
+        """Return whether the two locations are known to differ."""
         pairs = ((self.region, other.region), (self.account, other.account))
         return any(ours and theirs and ours != theirs for ours, theirs in pairs)
 

@@ -54,7 +54,7 @@ class StoredPassword:
 
     @property
     def history(self) -> str:
-        """What the journal knows."""
+        """Return what the journal knows."""
         if self.change is None and self.is_restored:
             return "This cluster has the password of the time of its backup, unless someone has changed it."
         if self.change is None:
@@ -70,7 +70,7 @@ class StoredPassword:
 
     @property
     def fix(self) -> Fix:
-        """How the context gets the current password."""
+        """Return how the context gets the current password."""
         if self.change and self.change.open_operation:
             return Fix(command=Command("operation resume", self.change.open_operation, cluster=None))
         if self.change and self.change.is_pending:
