@@ -48,7 +48,7 @@ class PeriodicSyncChecks(Service):
                 yield f"no sync check of {cluster.cluster_id}: {error}"
 
     def _due(self, every: timedelta, only: Collection[str] | None) -> list[Cluster]:
-        """The clusters whose HSMs can differ and were not checked lately, the longest unchecked first."""
+        """Return the clusters whose HSMs can differ and were not checked lately, the longest unchecked first."""
         if only is not None and not only:
             return []
         self.account.caller()  # refuses another account than the context's

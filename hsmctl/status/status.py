@@ -126,7 +126,7 @@ class StatusChecks(Service):
         deadline: float,
         backups: Callable[[str], Sequence[Backup]],
     ) -> tuple[ClusterStatus, ...]:
-        """The status of these clusters, worst first, from what can be read until a monotonic time."""
+        """Return the status of these clusters, worst first, from what can be read until a monotonic time."""
         now = self.clock.now()
         metrics = RecentMetrics(self.connection, clusters)
         evidence_deadline = deadline - _JUDGING_SECONDS
@@ -212,11 +212,11 @@ class StatusChecks(Service):
     def _clusters(self, names: Sequence[str]) -> list[Cluster]:
         """The clusters with these ids or names; without any, those of the context that are not deleted."""
         if not all(map(is_id, names)):
-            clusters = self._described(())  # AWS cannot be asked for a name
+            clusters = self._read_clusters(())  # AWS cannot be asked for a name
             named_ids = {called(name, clusters).cluster_id for name in names}
             return [cluster for cluster in clusters if cluster.cluster_id in named_ids]
         cluster_ids = tuple(names or self.context.clusters)
-        clusters = self._described(cluster_ids)
+        clusters = self._read_clusters(cluster_ids)
         if not names:
             clusters = [cluster for cluster in clusters if cluster.state is not ClusterState.DELETED]
         missing_ids = set(cluster_ids) - {cluster.cluster_id for cluster in clusters}
@@ -227,8 +227,8 @@ class StatusChecks(Service):
             )
         return clusters
 
-    def _described(self, cluster_ids: tuple[str, ...]) -> list[Cluster]:
-        """These clusters, or all; they are read while the account is checked."""
+    def _read_clusters(self, cluster_ids: tuple[str, ...]) -> list[Cluster]:
+        """Read these clusters, or all, while the account is being checked."""
         account = self.account
         account.ahead(("status", *cluster_ids), partial(account.described, cluster_ids))
         account.caller()  # fails if the account is not the context's

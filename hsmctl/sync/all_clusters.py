@@ -24,7 +24,7 @@ _PART_FOR_READING = 0.95
 
 @dataclass(frozen=True, slots=True)
 class Skipped:
-    """A cluster that needs no check."""
+    """Marks a cluster that needs no check."""
 
     why: str
 
@@ -64,7 +64,7 @@ class AllClusterChecks(Service):
         return outcomes
 
     def _plain_level(self, request: SyncRequest) -> EvidenceLevel:
-        """The highest evidence that the context allows. Naming it keeps other clusters' tokens out of a check."""
+        """Return the highest evidence that the context allows. Naming it keeps other clusters' tokens out."""
         if request.client or EvidenceLevel.LOGIN in plain_levels(self.context):
             return EvidenceLevel.LOGIN
         return EvidenceLevel.CONTROL

@@ -84,7 +84,7 @@ def plain_levels(context: Context) -> frozenset[EvidenceLevel]:
 
 
 def is_only_counted(context: Context) -> bool:
-    """Whether nothing leads to the HSMs of a cluster, and its settings accept that."""
+    """Return whether nothing leads to the HSMs of a cluster, and its settings accept that."""
     return context.count_only and EvidenceLevel.HOST not in plain_levels(context)
 
 

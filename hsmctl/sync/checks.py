@@ -65,19 +65,19 @@ class Target(Protocol):
 
     @property
     def cluster_id(self) -> str | None:
-        """The cluster that was named."""
+        """Return the cluster that was named."""
 
     def age(self) -> float:
-        """The seconds of the time limit that are used; if it stays 0, each source has the whole limit."""
+        """Return the seconds of the time limit that are used; if it stays 0, each source has the whole limit."""
 
     def cluster(self) -> Cluster:
-        """The one cluster that is meant."""
+        """Return the one cluster that is meant."""
 
     def clusters(self) -> Sequence[Cluster]:
-        """The clusters behind the tokens that are compared."""
+        """Return the clusters behind the tokens that are compared."""
 
     def replicas(self, names: Sequence[str], *, all_tokens: bool) -> tuple[Replica, ...]:
-        """The HSMs or tokens with these names; else all tokens of the context, or those of the cluster."""
+        """Return the HSMs or tokens with these names; else all tokens of the context, or those of the cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,23 +89,23 @@ class KnownTarget:
 
     @property
     def cluster_id(self) -> str | None:
-        """None for the tokens."""
+        """Return the cluster's id, or None if the target is the context's tokens."""
         return self.known_cluster.cluster_id if self.known_cluster else None
 
     def age(self) -> float:
-        """Each source has the whole time limit."""
+        """Return 0, so that each source has the whole time limit."""
         return 0.0
 
     def cluster(self) -> Cluster:
-        """The known cluster, else the only one."""
+        """Return the known cluster, else the only one."""
         return self.known_cluster or self.connection.account.only(None)
 
     def clusters(self) -> Sequence[Cluster]:
-        """Only that cluster."""
+        """Return the one cluster of this target."""
         return (self.cluster(),)
 
     def replicas(self, names: Sequence[str], *, all_tokens: bool) -> tuple[Replica, ...]:
-        """Those with these names, if there are any; refuses a cluster without an HSM."""
+        """Return the replicas with these names, or all without names. Refuse a cluster without an HSM."""
         if all_tokens or self.known_cluster is None:
             replicas = self.connection.token_replicas()
         else:
@@ -130,9 +130,9 @@ class SyncChecks(Service):
         """
         sources = choose_sources(self.context, request, target.cluster_id)
         if sources.each_hsm:
-            return self._each_hsm(target, request, sources)
+            return self._check_each_hsm(target, request, sources)
         if not sources.compares:
-            return self._evidence(target, request, sources.levels)
+            return self._check_evidence(target, request, sources.levels)
         result = self.compare(target, request, on_progress)
         requirements = request.requirements
         replicas = [reading.replica for reading in result.report.readings]
@@ -183,7 +183,7 @@ class SyncChecks(Service):
         return result
 
     def nonce(self, request: SyncRequest) -> bytes | None:
-        """The random number that the keys use in a deep check; None for any other.
+        """Return the random number that the keys use in a deep check; None for any other.
 
         Raises:
             Denied: the context allows no key to be used.
@@ -257,8 +257,8 @@ class SyncChecks(Service):
         until = deadline or self.clock.monotonic() + EVIDENCE_SECONDS
         return within(lambda: self.use(ParkedClusters).parking(cluster), "AWS", clock=self.clock, deadline=until)
 
-    def _evidence(self, target: Target, request: SyncRequest, levels: frozenset[EvidenceLevel]) -> EvidenceResult:
-        """Without a time limit, a command has time for typing a password and for a host that lists many keys."""
+    def _check_evidence(self, target: Target, request: SyncRequest, levels: frozenset[EvidenceLevel]) -> EvidenceResult:
+        """Check a cluster by its evidence. Without --timeout, leave time to type a password and to list many keys."""
         deadline = self._deadline(target, request)
         if deadline is None:
             with alarm(EVIDENCE_SECONDS, time_limit_error):
@@ -268,21 +268,21 @@ class SyncChecks(Service):
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         return self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
 
-    def _each_hsm(self, target: Target, request: SyncRequest, sources: Sources) -> SyncResult:
-        """The HSMs one by one, or else the evidence of the whole cluster."""
+    def _check_each_hsm(self, target: Target, request: SyncRequest, sources: Sources) -> SyncResult:
+        """Compare the HSMs one by one; if that fails, check the evidence of the whole cluster."""
         began = self.clock.monotonic() - target.age()
         deadline = began + (request.seconds or EVIDENCE_SECONDS)
         self._extend_time_limit(request, EVIDENCE_SECONDS)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         if self._parking(cluster, deadline):
-            return self._evidence(target, request, sources.levels)
+            return self._check_evidence(target, request, sources.levels)
         deadline = began + (request.seconds or each_hsm_seconds(len(cluster.active_hsms)))
         self._extend_time_limit(request, deadline - began)
         try:
             seconds = (deadline - self.clock.monotonic()) * _PART_FOR_HSMS
             result = self.read_each_hsm(cluster, request.client, seconds=seconds, may_prompt=True)
         except HsmctlError as error:
-            return replace(self._evidence(target, request, sources.levels), not_read=error)
+            return replace(self._check_evidence(target, request, sources.levels), not_read=error)
         if request.requirements.listed_keys:
             result = self._with_listed_keys(result, [reading.replica for reading in result.report.readings])
         return with_requirements(result, request.requirements)
@@ -364,12 +364,12 @@ class SyncChecks(Service):
         return result
 
     def _extend_time_limit(self, request: SyncRequest, seconds: float) -> None:
-        """A command without --timeout starts with the shortest limit, which must not fail its requests to AWS."""
+        """Give a command without --timeout more time; it starts with the shortest limit, too short for a check."""
         if request.seconds is None:
             self.connection.extend_time_limit(seconds)
 
     def _deadline(self, target: Target, request: SyncRequest) -> float | None:
-        """The monotonic time by which the evidence must be read; None for a command without a time limit."""
+        """Return the monotonic time by which the evidence must be read; None for a command without a time limit."""
         if request.seconds is None and not request.in_background:
             return None
         return self.clock.monotonic() + (request.seconds or EVIDENCE_SECONDS) - target.age()

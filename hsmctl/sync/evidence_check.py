@@ -139,7 +139,7 @@ class EvidenceChecks(Service):
                 description, levels, host, host_deadline, may_prompt=may_prompt, absent_users=absent_users
             )
         began = self.clock.now()
-        evidence = _joined(description, self._read(parts, host_deadline))
+        evidence = _join_evidence(description, self._read(parts, host_deadline))
         if evidence.key_scope and evidence.key_scope.rests_on_count:
             has_uncounted_key = self.use(KeyListings).has_uncounted_key(
                 cluster.cluster_id, evidence.series[KEY_METRIC], evidence.keys or (), began, deadline
@@ -153,7 +153,7 @@ class EvidenceChecks(Service):
         return report
 
     def recall(self, cluster: Cluster) -> Memory:
-        """What is remembered before a look begins; the look can close only these problems."""
+        """Read what is remembered before a check begins; the check can close only these problems."""
         return recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
 
     def observe(
@@ -175,7 +175,7 @@ class EvidenceChecks(Service):
         *,
         is_sync_check: bool = False,
     ) -> CoverageReport:
-        """The report with what earlier looks add, and with what is to be stored of it.
+        """Return the report with what earlier looks add, and with what is to be stored of it.
 
         A sync check also reports the keys and users that have vanished, and its verdict is stored.
         """
@@ -218,14 +218,14 @@ class EvidenceChecks(Service):
     def vanished(
         self, cluster: Cluster, observations: Sequence[Observation], deadline: float | None
     ) -> list[CoverageFinding]:
-        """The reported keys and users that are gone without a deletion, with the backups that may have them."""
+        """Return the reported keys and users that are gone without a deletion, with the backups that may have them."""
         problems = [
             problem for problem in open_problems(observations, cluster, self.clock.now()) if problem.vanished_in
         ]
         if not problems:
             return []
         backups: Sequence[Backup] = ()
-        until = self._until(deadline)
+        until = self._deadline_for_extras(deadline)
         try:
             backups = within(lambda: self.plane.backups(cluster.cluster_id), "AWS", clock=self.clock, deadline=until)
         except HsmctlError as error:
@@ -236,7 +236,7 @@ class EvidenceChecks(Service):
     def _with_past(
         self, report: CoverageReport, memory: Memory, levels: frozenset[EvidenceLevel], deadline: float | None
     ) -> ClusterEvidence:
-        """The evidence with the audit logs and the ages of keys, which only problems are worth."""
+        """Add the audit logs and the ages of keys to the evidence; they are read only if there are problems."""
         evidence = report.evidence
         recent_logs: Mapping[str, Sequence[AuditEntry]] = {}
         if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
@@ -249,7 +249,7 @@ class EvidenceChecks(Service):
         return replace(evidence, listed_at=listed_at(evidence, memory))
 
     def with_steps(self, cluster: Cluster, report: CoverageReport, memory: Memory) -> CoverageReport:
-        """The report with the steps of its findings. A hold or journal that cannot be read counts as empty."""
+        """Return the report with the steps of its findings. A hold or journal that cannot be read counts as empty."""
         if not report.findings:
             return report
         situation = Situation(
@@ -265,7 +265,7 @@ class EvidenceChecks(Service):
             records = list(self.journal.records())
             known = operations(records)
             actions = earlier_actions(records, known).get(cluster.cluster_id, situation.actions)
-            situation = replace(situation, actions=actions, interrupted=self._interrupted(cluster, known))
+            situation = replace(situation, actions=actions, interrupted=self._interrupted_operation_ids(cluster, known))
             situation = replace(situation, hold=self.connection.holds.of(cluster.cluster_id))
         except HsmctlError as error:
             _logger.info("the journal or the holds were not read: %s", error)
@@ -273,8 +273,8 @@ class EvidenceChecks(Service):
         findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in report.findings]
         return replace(report, findings=with_next_steps(findings, situation))
 
-    def _interrupted(self, cluster: Cluster, known: Sequence[Operation]) -> list[str]:
-        """The ids of the cluster's open operations that no process is running."""
+    def _interrupted_operation_ids(self, cluster: Cluster, known: Sequence[Operation]) -> list[str]:
+        """Return the ids of the cluster's open operations that no process is running."""
         own = (operation for operation in known if operation.target == cluster.cluster_id)
         return [
             operation.operation_id
@@ -283,20 +283,20 @@ class EvidenceChecks(Service):
         ]
 
     def _host_deadline(self, deadline: float) -> float:
-        """A time before the deadline that leaves AWS time to report why a client host is late."""
+        """Return a time before the deadline that leaves AWS time to report why a client host is late."""
         return deadline - min(_LAST_SECONDS, _LAST_PART * max(0.0, deadline - self.clock.monotonic()))
 
     def _with_more(
         self, read: Callable[[ClusterEvidence], ClusterEvidence], evidence: ClusterEvidence, deadline: float | None
     ) -> ClusterEvidence:
-        """The evidence with what this adds, if it arrives in time."""
+        """Return the evidence with what this adds, if it arrives in time."""
         (outcome,) = self._read({EvidenceLevel.CONTROL: lambda: read(evidence)}, deadline).values()
         return outcome.value if isinstance(outcome, Ok) else evidence
 
     def _read(
         self, parts: Mapping[EvidenceLevel, Callable[[], ClusterEvidence]], deadline: float | None
     ) -> Mapping[EvidenceLevel, Outcome[ClusterEvidence]]:
-        """The evidence of each part, read one after the other without a deadline, else at the same time."""
+        """Read the evidence of each part: one after the other without a deadline, else at the same time."""
         if deadline is None:
             return {level: Ok(read()) for level, read in parts.items()}
         levels_by_source = {_SOURCES[level]: level for level in parts}
@@ -309,12 +309,12 @@ class EvidenceChecks(Service):
     def logs(
         self, evidence: ClusterEvidence, hsm_ids: Sequence[str], period: timedelta, deadline: float | None
     ) -> Mapping[str, Sequence[AuditEntry]]:
-        """The audit logs of the last period that can be read in half of the remaining time."""
+        """Return the audit logs of the last period that can be read in half of the remaining time."""
         now = self.clock.now()
         return self._logs_between(evidence.cluster_id, hsm_ids, now - period, now, deadline)
 
-    def _until(self, deadline: float | None) -> float:
-        """The deadline for something that the check can do without."""
+    def _deadline_for_extras(self, deadline: float | None) -> float:
+        """Return the deadline for something that the check can do without."""
         until = self.clock.monotonic() + _LOG_SECONDS
         if deadline:
             return min(until, (self.clock.monotonic() + deadline) / 2)
@@ -323,7 +323,7 @@ class EvidenceChecks(Service):
     def _logs_between(
         self, cluster_id: str, hsm_ids: Sequence[str], start: datetime, end: datetime, deadline: float | None
     ) -> Mapping[str, Sequence[AuditEntry]]:
-        return readable_logs(self.connection, cluster_id, hsm_ids, start, end, self._until(deadline))
+        return readable_logs(self.connection, cluster_id, hsm_ids, start, end, self._deadline_for_extras(deadline))
 
     def check_policies(self, cluster: Cluster) -> CoverageReport:
         """Judge users and policies without asking for a password, and store their problems for the other commands."""
@@ -342,12 +342,12 @@ class EvidenceChecks(Service):
         has_anchors = cluster.hsm_type != _TYPE_WITHOUT_MTLS
         try:
             with self.connection.console.open(cluster.cluster_id, None) as console:
-                evidence = _reported(evidence, console, anchors=has_anchors)
+                evidence = _add_host_report(evidence, console, anchors=has_anchors)
                 if not has_anchors:
                     return replace(evidence, enforcement="none")
                 return self._enforcement(evidence, console, may_prompt=may_prompt)
         except HsmctlError as error:
-            return _failed(evidence, EvidenceLevel.HOST, error)
+            return _add_failure(evidence, EvidenceLevel.HOST, error)
 
     def _enforcement(self, evidence: ClusterEvidence, console: CliConsole, *, may_prompt: bool) -> ClusterEvidence:
         """Add whether mTLS is enforced, if the context has a crypto user."""
@@ -355,13 +355,13 @@ class EvidenceChecks(Service):
             read_login = self.connection.checking_login if may_prompt else self.connection.stored_login
             login = read_login(evidence.cluster_id)
             if login is None:
-                return _failed(evidence, EvidenceLevel.LOGIN, HsmctlError("the context has no crypto user"))
+                return _add_failure(evidence, EvidenceLevel.LOGIN, HsmctlError("the context has no crypto user"))
             with console.login(login, Role.CRYPTO_USER) as session:
                 return replace(evidence, as_user=login.user, enforcement=session.enforcement())
         except Denied as error:
-            return self._denied(evidence, self.connection.context_of(evidence.cluster_id).user, error)
+            return self._add_denial(evidence, self.connection.context_of(evidence.cluster_id).user, error)
         except HsmctlError as error:
-            return _failed(evidence, EvidenceLevel.LOGIN, error)
+            return _add_failure(evidence, EvidenceLevel.LOGIN, error)
 
     def _host(
         self,
@@ -380,7 +380,7 @@ class EvidenceChecks(Service):
         try:
             with self.connection.console.open(evidence.cluster_id, host, skipped=skipped) as console:
                 evidence = replace(evidence, skipped_hosts=tuple(skipped))
-                evidence = _reported(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
+                evidence = _add_host_report(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
                 if EvidenceLevel.LOGIN not in levels:
                     return evidence
                 logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or (), may_prompt=may_prompt)
@@ -391,7 +391,7 @@ class EvidenceChecks(Service):
             if not host or host in host_names:
                 is_unserved = isinstance(error, NotServed) and not skipped
                 evidence = replace(evidence, skipped_hosts=tuple(skipped), is_unserved=is_unserved)
-            return _failed(evidence, EvidenceLevel.HOST, error)
+            return _add_failure(evidence, EvidenceLevel.HOST, error)
 
     def _with_keys(
         self,
@@ -419,12 +419,12 @@ class EvidenceChecks(Service):
             if user in absent_users:
                 continue
             if isinstance(error, Denied) or user in logins.left_out.errors:
-                evidence = self._denied(evidence, user, error)
+                evidence = self._add_denial(evidence, user, error)
             else:
-                evidence = _failed(evidence, EvidenceLevel.LOGIN, error)
+                evidence = _add_failure(evidence, EvidenceLevel.LOGIN, error)
         return evidence
 
-    def _denied(self, evidence: ClusterEvidence, user: str, error: HsmctlError) -> ClusterEvidence:
+    def _add_denial(self, evidence: ClusterEvidence, user: str, error: HsmctlError) -> ClusterEvidence:
         """Add the reason why a crypto user could not log in, and where its password is stored."""
         source = self.connection.checking_source(evidence.cluster_id, user)
         stored = StoredPassword(user=user.lower())
@@ -433,7 +433,7 @@ class EvidenceChecks(Service):
                 self.account.anywhere(evidence.cluster_id), user.lower(), source
             )
         return replace(
-            _failed(evidence, EvidenceLevel.LOGIN, error),
+            _add_failure(evidence, EvidenceLevel.LOGIN, error),
             failed_logins={**evidence.failed_logins, user.lower(): error},
             stored_passwords={**evidence.stored_passwords, user.lower(): stored},
         )
@@ -445,7 +445,7 @@ def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetim
     try:
         samples = {name: metrics.samples(name, evidence.active) for name in _METRICS}
     except HsmctlError as error:
-        return _failed(evidence, EvidenceLevel.CONTROL, error)
+        return _add_failure(evidence, EvidenceLevel.CONTROL, error)
     counts = {name: latest_together(recent(values, now)) for name, values in samples.items()}
     return replace(evidence, counts=counts, series=samples)
 
@@ -460,8 +460,10 @@ def _with_health(evidence: ClusterEvidence, metrics: RecentMetrics) -> ClusterEv
     return replace(evidence, unhealthy=tuple(name for name, value in latest(samples).items() if value))
 
 
-def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[ClusterEvidence]]) -> ClusterEvidence:
-    """The evidence of all parts; a part that failed is reported as such.
+def _join_evidence(
+    evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[ClusterEvidence]]
+) -> ClusterEvidence:
+    """Join the evidence of all parts; a part that failed is reported as such.
 
     Raises:
         HsmctlError: every part failed.
@@ -471,7 +473,7 @@ def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[Clu
         raise failed[0]
     for level, outcome in parts.items():
         if isinstance(outcome, Failed):
-            evidence = _failed(evidence, level, outcome.error)
+            evidence = _add_failure(evidence, level, outcome.error)
             continue
         part = outcome.value
         failures = {**evidence.failures, **part.failures}
@@ -484,7 +486,7 @@ def _joined(evidence: ClusterEvidence, parts: Mapping[EvidenceLevel, Outcome[Clu
 
 
 def _seems_silent(evidence: ClusterEvidence) -> bool:
-    """Whether a client host or a count is missing, which an HSM that does not answer may cause."""
+    """Return whether a client host or a count is missing, which an HSM that does not answer may cause."""
     host_failed = bool(evidence.failures.keys() - {EvidenceLevel.CONTROL})
     hsm_unconnected = evidence.connected is not None and evidence.connected < len(evidence.active)
     counted_hsms = evidence.counts.get(KEY_METRIC, {}).keys()
@@ -493,12 +495,12 @@ def _seems_silent(evidence: ClusterEvidence) -> bool:
 
 
 def _logs_can_locate(finding: CoverageFinding) -> bool:
-    """Whether audit logs can show which HSM causes the finding."""
+    """Return whether audit logs can show which HSM causes the finding."""
     of_users = finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
     return finding.severity is EvidenceSeverity.DRIFT and (of_users or finding.cause == MISSING)
 
 
-def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
+def _add_host_report(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
     """Add connections, users, quorum values and trust anchors; hsm1.medium has no trust anchors."""
     evidence = replace(evidence, host=console.host, connected=len(console.hsms()), users=console.users())
     if entry := console.configuration().of(evidence.cluster_id):
@@ -508,7 +510,7 @@ def _reported(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) 
         trust_anchors = console.anchors() if anchors else ()
         return replace(evidence, values=values, tokens=tokens or (), anchors=trust_anchors)
     except HsmctlError as error:
-        return _failed(evidence, EvidenceLevel.HOST, error)
+        return _add_failure(evidence, EvidenceLevel.HOST, error)
 
 
 def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> ClusterEvidence:
@@ -526,7 +528,7 @@ def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> Clus
     )
 
 
-def _failed(evidence: ClusterEvidence, source: EvidenceLevel, error: HsmctlError) -> ClusterEvidence:
+def _add_failure(evidence: ClusterEvidence, source: EvidenceLevel, error: HsmctlError) -> ClusterEvidence:
     """Add the reason why a level of evidence could not be read completely."""
     hints = {**evidence.hints, source: error.hint}
     return replace(evidence, failures={**evidence.failures, source: str(error)}, hints=hints)

@@ -85,7 +85,7 @@ class FurtherUsers:
         return scopes
 
     def failures(self) -> tuple[str, ...]:
-        """Why users could not list their keys, apart from those whose keys need not be listed."""
+        """Return why users could not list their keys, apart from those whose keys need not be listed."""
         sentences = []
         for logins in list(self._logins.values()):
             sentences += user_failures(logins.left_out)
@@ -150,7 +150,7 @@ class FurtherUsers:
         return replace(logins, left_out=replace(logins.left_out, count=count))
 
     def _read_named(self, cluster_id: str) -> ListingLogins:
-        """The logins of the further users that a cluster's settings name."""
+        """Return the logins of the further users that a cluster's settings name."""
         logins = []
         left_out = self._listings.empty_listing(cluster_id)
         for user in self._named_others(cluster_id) if self._reads_others else ():

@@ -70,7 +70,7 @@ class KeyCoverage(Service):
         return CoverageWatch(self.connection, replicas)
 
     def without_quorum(self, replica: Replica, login: Login, keys: Iterable[Identity]) -> frozenset[Identity]:
-        """Those of the keys whose use needs no approval, as cloudhsm-cli reports; none if it cannot be asked."""
+        """Return the keys whose use needs no approval, as cloudhsm-cli reports; none if it cannot be asked."""
         if not replica.cluster_id or not self.connection.host_names(replica.cluster_id):
             return frozenset()
         try:
@@ -150,7 +150,7 @@ class CoverageWatch:
 def reported_keys(session: CliSession, identity: Identity) -> list[ReportedKey]:
     """The keys that cloudhsm-cli lists with this class, id and label."""
     keys, _ = session.keys({"class": identity.object_class.value, **_name_filter(identity)})
-    return _named(keys, identity)
+    return _keys_with_identity(keys, identity)
 
 
 def _name_filter(identity: Identity) -> dict[str, str]:
@@ -159,7 +159,7 @@ def _name_filter(identity: Identity) -> dict[str, str]:
     return {"label": text(identity.label)}
 
 
-def _named(keys: Sequence[ReportedKey], identity: Identity) -> list[ReportedKey]:
+def _keys_with_identity(keys: Sequence[ReportedKey], identity: Identity) -> list[ReportedKey]:
     """Of the keys that pass its `_name_filter`, those with this identity."""
     with_label = [key for key in keys if key.label.encode(errors="surrogateescape") == identity.label]
     if identity.key_id:
@@ -180,7 +180,7 @@ def _not_everywhere(session: CliSession, identities: Sequence[Identity], fix: st
         if name not in listings:
             listings[name], _ = session.keys(_name_filter(identity))
         of_class = [key for key in listings[name] if key.attributes.get("class") == identity.object_class]
-        coverages = {key.coverage for key in _named(of_class, identity)}
+        coverages = {key.coverage for key in _keys_with_identity(of_class, identity)}
         if not coverages or coverages - {FULL, INCONSISTENT}:
             raise Conflict(str(identity), "cloudhsm-cli does not report its coverage", fix)
         if coverages != {FULL}:

@@ -114,7 +114,7 @@ class KeyListings(Service):
         logins = []
         left_out = self.empty_listing(cluster_id)
         for name in dict.fromkeys((*given, *named, *owners)):
-            skipped = self._skipped(cluster_id, name, is_named=name in named, may_prompt=may_prompt, only=only)
+            skipped = self._reason_to_skip(cluster_id, name, is_named=name in named, may_prompt=may_prompt, only=only)
             if name in mfa_users and (skipped is None or skipped.reason is UnlistedReason.NO_PASSWORD):
                 is_wanted = name in given or (skipped is None and name not in left_out.accepted_users)
                 left_out = self._with_mfa_user(left_out, cluster_id, name, is_wanted=is_wanted)
@@ -140,7 +140,7 @@ class KeyListings(Service):
         return ListingLogins(tuple(logins), left_out)
 
     def empty_listing(self, cluster_id: str) -> ClusterKeyListing:
-        """The start of a cluster's listing, which knows whose keys its settings do not need."""
+        """Return the start of a cluster's listing, which knows whose keys its settings do not need."""
         return ClusterKeyListing(accepted_users=required_users(self.connection.context_of(cluster_id)).accepted)
 
     def ask_passwords(self, cluster_id: str) -> None:
@@ -205,7 +205,7 @@ class KeyListings(Service):
         deadline: float | None = None,
         listing: ClusterKeyListing | None = None,
     ) -> KeyCount:
-        """AWS's count of token keys, to go with a listing; unknown unless every ACTIVE HSM has a recent one."""
+        """Read AWS's count of token keys for a listing; it is unknown unless every ACTIVE HSM has a recent one."""
         hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         read = partial((metrics or RecentMetrics(self.connection, [cluster])).samples, KEY_METRIC, hsm_ids)
         try:
@@ -230,7 +230,7 @@ class KeyListings(Service):
         listed_at: datetime,
         deadline: float | None,
     ) -> bool:
-        """Whether the audit logs show a key that is newer than the last counts, and none of the listed keys."""
+        """Return whether the audit logs show a key that is newer than the last counts, and none of the listed keys."""
         counted_at = min(values[-1].at for values in samples.values())
         logs = readable_logs(
             self.connection, cluster_id, tuple(samples), counted_at, self.clock.now(), self._count_deadline(deadline)
@@ -251,10 +251,10 @@ class KeyListings(Service):
             return listing.with_error(name, Denied(f"user {name}", why, fix))
         return listing.with_unlisted(UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why=why, fix=fix))
 
-    def _skipped(
+    def _reason_to_skip(
         self, cluster_id: str, name: str, *, is_named: bool, may_prompt: bool, only: Collection[str] | None
     ) -> UnlistedUser | None:
-        """Why no login of this user is tried; None if one is."""
+        """Return why no login of this user is tried; None if one is."""
         if only is not None and name not in map(str.lower, only):
             return UnlistedUser(user=name, reason=UnlistedReason.NOT_ASKED, why="only other users were to be listed")
         if name == KMS_USER and not is_named:

@@ -64,20 +64,20 @@ class RemovalCheck(Service):
     """Keeps plans from deleting the last copy of a key or user. It never asks for a password."""
 
     def add_last_copy_check(self, plan: Plan, waivers: Waivers) -> Plan:
-        """The plan with the check as a precondition of each deletion after which an HSM remains."""
-        deletions = [step for step in plan.steps if _leaving(step, plan)]
+        """Add the check as a precondition to each deletion after which an HSM remains."""
+        deletions = [step for step in plan.steps if _leaving_hsm_ids(step, plan)]
         if not deletions:
             return plan
         cluster = self.account.cluster(plan.cluster_id or "")
         if not has_keys(cluster):
             return plan
         last_copy_reason = waivers.get(SafetyCheck.LAST_COPY, "")
-        risks = self._risks(cluster, _leaving(deletions[0], plan), for_plan=True)
+        risks = self._risks(cluster, _leaving_hsm_ids(deletions[0], plan), for_plan=True)
         unchecked_reason = waivers.get(SafetyCheck.COUNTS) or last_copy_reason
         steps = []
         for step in plan.steps:
             if step in deletions:
-                inputs = LastCopyInputs(leaving=_leaving(step, plan), unchecked_reason=unchecked_reason)
+                inputs = LastCopyInputs(leaving=_leaving_hsm_ids(step, plan), unchecked_reason=unchecked_reason)
                 checked_step = _with_check(step, no_last_copy(cluster.cluster_id, risks, inputs))
                 if risks.rests_on_counts and self.context.conveniences.late_counts:
                     checked_step = _with_new_counts(checked_step, unchecked_reason)
@@ -88,11 +88,11 @@ class RemovalCheck(Service):
         return replace(plan, steps=tuple(steps), warnings=warnings).waiving({LAST_COPY_WAIVER: last_copy_reason})
 
     def added_to(self, playbook: Playbook) -> Playbook:
-        """The playbook for clusters with the reader of this check, which every deletion gets that lacks it."""
-        return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.LAST_COPY, self._read, _upgraded)
+        """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
+        return playbook.guarding(ClusterAction.DELETE_HSM, SafetyCheck.LAST_COPY, self._read, _add_missing_check)
 
     def reads_keys(self, cluster: Cluster) -> bool:
-        """Whether the check lists the keys itself, which needs a stored login and a client host."""
+        """Return whether the check lists the keys itself, which needs a stored login and a client host."""
         context = self.connection.context_of(cluster)
         return bool(context.user and is_stored(context.password) and self.connection.host_names(cluster))
 
@@ -105,7 +105,7 @@ class RemovalCheck(Service):
         return with_earlier_waiver(no_last_copy(cluster.cluster_id, risks, inputs), planned)
 
     def _risks(self, cluster: Cluster, hsm_ids: Collection[str], *, for_plan: bool = False) -> RemovalRisks:
-        """What the removal of these HSMs can destroy, by a new check and the problems that it leaves open."""
+        """Return what the removal of these HSMs can destroy, by a new check and the problems that it leaves open."""
         leaving = {*hsm_ids} - {hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed}
         if not leaving:
             return RemovalRisks(basis="AWS could not create it, so it holds no keys")
@@ -136,18 +136,20 @@ class _Search:
                 first_listed.setdefault(key.reference, pauses)
             # On a busy cluster some key is always on its way; those made during the search get their time first.
             just_made = {reference for reference, at in first_listed.items() if at and pauses - at < _PAUSES}
-            uneven = self._uneven(report, just_made)
+            uneven = self._problems_at_risk(report, just_made)
             are_new = all(problem.finding.is_new for problem in uneven)
             if uneven and not has_read and (pauses >= _PAUSES or not are_new):
                 has_read = True
                 self._read_each_hsm(uneven, report.evidence)
                 uneven_ids = {problem.finding.problem_id for problem in uneven}
                 uneven = [
-                    problem for problem in self._uneven(report, just_made) if problem.finding.problem_id in uneven_ids
+                    problem
+                    for problem in self._problems_at_risk(report, just_made)
+                    if problem.finding.problem_id in uneven_ids
                 ]
             shown_ids.update(problem.finding.problem_id for problem in uneven if self._is_shown(problem, report))
             at_risk = [problem for problem in uneven if problem.finding.problem_id not in shown_ids]
-            if pauses >= min((self._patience(problem.finding, report) for problem in at_risk), default=0):
+            if pauses >= min((self._allowed_pauses(problem.finding, report) for problem in at_risk), default=0):
                 break
             PROGRESS.debug("waiting for AWS to copy %s", counted(len(at_risk), "new key"))
             self._service.clock.sleep(self._service.connection.poll_interval)
@@ -171,7 +173,7 @@ class _Search:
         )
 
     def _password_command(self, owners: Collection[str]) -> str:
-        """Empty if no password would help: KMS keeps its own, and the check lists keys only with a first user."""
+        """Return the command that stores these owners' passwords; none helps for KMS, or without a first user."""
         users = sorted({*owners} - {KMS_USER})
         if not users or not self._service.connection.context_of(self._cluster).user:
             return ""
@@ -193,7 +195,7 @@ class _Search:
         return len(logs) < len(evidence.active) or has_key_changes(logs)
 
     def _check(self) -> CoverageReport:
-        """Users need only a client host, keys also a stored login."""
+        """Run the deepest sync check possible: users need only a client host, keys also a stored login."""
         cluster = self._cluster
         levels = {EvidenceLevel.CONTROL}
         if self._service.connection.host_names(cluster):
@@ -212,13 +214,13 @@ class _Search:
             _logger.warning("could not check fully for a last copy: %s", "; ".join(report.evidence.failures.values()))
         return report
 
-    def _uneven(self, report: CoverageReport, just_made: Collection[str]) -> list[OpenProblem]:
-        """The open problems that a removal can turn into a loss."""
+    def _problems_at_risk(self, report: CoverageReport, just_made: Collection[str]) -> list[OpenProblem]:
+        """Return the open problems that a removal can turn into a loss."""
         problems = uneven_copies(self._open_problems(report), report.evidence, len(self._leaving))
         return [problem for problem in problems if _reference(problem.finding) not in just_made]
 
     def _open_problems(self, report: CoverageReport) -> Sequence[OpenProblem]:
-        """Those of the report count even on a full disk."""
+        """Return the cluster's open problems, including those of this report even if it could not be stored."""
         history = self._service.connection.history
         now = self._service.clock.now()
         try:
@@ -232,7 +234,7 @@ class _Search:
         return without_outdated_holders(open_problems(looks, self._cluster, now), looks)
 
     def _read_each_hsm(self, problems: Sequence[OpenProblem], evidence: ClusterEvidence) -> None:
-        """A reading of keys becomes an observation. A login or host that has just failed is not tried again."""
+        """Read the HSMs one by one and store the result. A login or host that has just failed is not tried again."""
         topics = {problem.finding.subject.topic for problem in problems}
         checks = self._service.use(ReplicaCliChecks)
         self._obstacle = self._failure
@@ -253,8 +255,8 @@ class _Search:
             return user_remains(problem.finding.name, self._users_by_hsm, self._leaving, report.evidence)
         return not is_at_risk(problem, self._leaving, report.evidence, self._service.clock.now())
 
-    def _patience(self, finding: Finding, report: CoverageReport) -> int:
-        """After how many pauses a key or user that is at risk refuses the removal."""
+    def _allowed_pauses(self, finding: Finding, report: CoverageReport) -> int:
+        """Return how many pauses to wait for a key or user that is at risk before the removal is refused."""
         age = report.evidence.ages.get(_reference(finding))
         if self._failure or age is None or age.was_everywhere:
             return 0
@@ -267,7 +269,7 @@ class _Search:
     def _owners_to_list(
         self, at_risk: Sequence[OpenProblem], copies: Sequence[CopyAtRisk], evidence: ClusterEvidence
     ) -> tuple[str, ...]:
-        """Counts and unlisted keys need every owner, a reading only those of the keys."""
+        """Return whose keys must be listed: every owner's for counts and unlisted keys, else only the keys' own."""
         if any(copy.is_unlisted for copy in copies):
             return evidence.unlisted_owners
         if evidence.keys is None:
@@ -288,8 +290,8 @@ def _reference(finding: Finding) -> str:
     return finding.key.reference if finding.key else ""
 
 
-def _leaving(step: Step, plan: Plan) -> tuple[str, ...]:
-    """The HSMs that this step and the later ones delete; none for another kind of step.
+def _leaving_hsm_ids(step: Step, plan: Plan) -> tuple[str, ...]:
+    """Return the HSMs that this step and the later ones delete; none for another kind of step.
 
     The last HSM of a cluster counts as remaining, because the cluster is restored from its backup.
     """
@@ -301,7 +303,7 @@ def _with_check(step: Step, check: Precondition) -> Step:
 
 
 def _with_new_counts(step: Step, unchecked_reason: str) -> Step:
-    """The step whose comparison of counts waits for new ones; the check for a last copy follows it."""
+    """Return the step whose comparison of counts waits for new ones; the check for a last copy follows it."""
     checks = list(step.preconditions)
     for index, check in enumerate(checks):
         if check.key == SafetyCheck.MOST_KEYS:
@@ -309,9 +311,9 @@ def _with_new_counts(step: Step, unchecked_reason: str) -> Step:
     return replace(step, preconditions=tuple(checks))
 
 
-def _upgraded(step: Step, plan: Plan) -> Step:
-    """A deletion that was planned without the check, with it; a waiver of the counts still covers unknown keys."""
-    leaving = _leaving(step, plan)
+def _add_missing_check(step: Step, plan: Plan) -> Step:
+    """Add the check to a deletion that was planned without it; a waiver of the counts still covers unknown keys."""
+    leaving = _leaving_hsm_ids(step, plan)
     if not leaving:
         return step
     reasons = {precondition.key: precondition.waived for precondition in step.preconditions}

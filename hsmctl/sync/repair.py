@@ -116,11 +116,11 @@ class KeyRepair(Service):
         if name not in reported.differing:
             current_value = reported.attributes.get(name, "no value")
             raise Conflict(
-                f"{name} of {_named(reported)}",
+                f"{name} of {_key_title(reported)}",
                 f"the HSMs agree: {str(current_value).lower()}",
                 Command("key set", Blank("KEY"), Blank("NAME=VALUE"), cluster=SAME_CLUSTER),
             )
-        says = f"set {name} of {_named(reported)} to {value} on every HSM"
+        says = f"set {name} of {_key_title(reported)} to {value} on every HSM"
         inputs = _AttributeInputs(
             cluster_id=access.cluster_id,
             host=access.host,
@@ -145,12 +145,12 @@ class KeyRepair(Service):
         if reported.shared.get(user, FULL) == FULL:
             sharing = "with them" if user in reported.shared else "not with them"
             raise Conflict(
-                f"sharing {_named(reported)} with {user}",
+                f"sharing {_key_title(reported)} with {user}",
                 f"the HSMs agree: it is shared {sharing}",
                 Command("sync check", cluster=SAME_CLUSTER),
             )
         verb = "share" if shared else "stop sharing"
-        says = f"{verb} {_named(reported)} with {user} on every HSM"
+        says = f"{verb} {_key_title(reported)} with {user} on every HSM"
         inputs = _SharingInputs(
             cluster_id=access.cluster_id,
             host=access.host,
@@ -183,11 +183,11 @@ class KeyRepair(Service):
         if reported.coverage != FULL:
             why = f"its coverage is {reported.coverage}: hsmctl does not repair key material"
             hint = "wait for AWS to copy the key, then run " + Command("sync check", cluster=cluster.cluster_id)
-            raise KeyNotEverywhere(_named(reported), why, hint, self._steps_for_missing(cluster, access, reported))
+            raise KeyNotEverywhere(_key_title(reported), why, hint, self._steps_for_missing(cluster, access, reported))
         if reported.manage_quorum != 0:
             approvals = "an unknown number of" if reported.manage_quorum is None else str(reported.manage_quorum)
             raise Conflict(
-                _named(reported), f"changing it needs {approvals} approvals", "use cloudhsm-cli on a client host"
+                _key_title(reported), f"changing it needs {approvals} approvals", "use cloudhsm-cli on a client host"
             )
         return reported
 
@@ -236,7 +236,7 @@ class KeyRepair(Service):
             wrong = [*key.differing, *(user for user, coverage in key.shared.items() if coverage != FULL)]
             if wrong:
                 raise Partial(
-                    _named(key),
+                    _key_title(key),
                     f"HSMs still disagree: {', '.join(wrong)}",
                     Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
                 )
@@ -292,7 +292,7 @@ class KeyRepair(Service):
         if not self._on_hold(cluster.cluster_id):
             steps.insert(0, hold)
         return Plan(
-            title=f"repair {_named(key)}",
+            title=f"repair {_key_title(key)}",
             region=cluster.region,
             account=self.account.caller().account,
             made_at=self.clock.now(),
@@ -303,5 +303,5 @@ class KeyRepair(Service):
         )
 
 
-def _named(key: ReportedKey) -> str:
+def _key_title(key: ReportedKey) -> str:
     return f"{key.label or 'a key without a label'} ({key.reference})"

@@ -93,7 +93,7 @@ class ReplicaCliChecks(Service):
     def _read(
         self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool
     ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, ClusterKeyListing]:
-        """The comparison, when those missing keys were made that are new, the keys of each row, and whose they are."""
+        """Return the comparison, when new missing keys were made, the keys of each row, and whose they are."""
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
         with self.connection.console.open(cluster.cluster_id, host) as console:
             addresses = _addresses(cluster, console)
@@ -260,7 +260,7 @@ class _Run:
                     self._log_in(name, session, login)
                     return Listing(session.serials, self._keys(session))
             except HsmctlError as error:
-                raise self._failed(name, error) from error
+                raise self._record_failure(name, error) from error
 
     def _log_in(self, name: str, session: ReadingSession, login: Login) -> None:
         with self._login_lock:
@@ -268,7 +268,7 @@ class _Run:
             try:
                 session.log_in(login)
             except HsmctlError as error:
-                raise self._failed(name, error) from error
+                raise self._record_failure(name, error) from error
 
     def _keys(self, session: ReadingSession) -> Mapping[str, ReportedKey]:
         """All references and labels, and the attributes of the keys that the cluster reports as differing."""
@@ -280,7 +280,7 @@ class _Run:
             keys |= _by_reference(session.keys({"key-reference": reference}))
         return keys
 
-    def _failed(self, name: str, error: HsmctlError) -> HsmctlError:
+    def _record_failure(self, name: str, error: HsmctlError) -> HsmctlError:
         """Record a failure, which stops the other readings, and return the first one."""
         fix = error.hint if isinstance(error, Denied) else _USE_LOGIN
         self._failures.append(Unreachable(name, str(error), fix))

@@ -101,7 +101,7 @@ def _comparison(report: Report) -> Mapping[str, object]:
 
 
 def _coverage(report: CoverageReport) -> Mapping[str, object]:
-    """A real cluster's evidence. Sentences can name keys, users and hosts, so none is included."""
+    """Return a real cluster's evidence. Sentences can name keys, users and hosts, so none is included."""
     evidence = report.evidence
     counts = evidence.series.get(KEY_METRIC, {})
     total = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
@@ -128,7 +128,7 @@ def _coverage(report: CoverageReport) -> Mapping[str, object]:
 
 
 def _reported_keys(report: CoverageReport, *, names: bool) -> Iterator[Mapping[str, object]]:
-    """The keys that cloudhsm-cli reports as inconsistent, numbered; the halves of a pair are two."""
+    """Yield the keys that cloudhsm-cli reports as inconsistent, numbered; the halves of a pair are two."""
     keys_by_reference = {key.reference: key for key in report.evidence.known_keys}
     problem_keys = (
         (finding, keys_by_reference[reference]) for finding in report.problems for reference in finding.references

@@ -279,7 +279,7 @@ def print_cronjob(
 
 
 def _has_tokens(session: Session) -> bool:
-    """Whether the job's context has tokens, which --all-clusters would not compare."""
+    """Return whether the job's context has tokens, which --all-clusters would not compare."""
     with suppress(HsmctlError):  # the context may exist only in the job's Secret
         return bool(load(session.flags, session.environ).context.tokens)
     return False

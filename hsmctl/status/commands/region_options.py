@@ -23,7 +23,7 @@ HOST = click.option("--host", is_flag=True, help="Also read users, quorum and tr
 def region_readers(
     session: Session, regions: str | None, contexts: str | None, options: StatusOptions, *, clusters: bool = True
 ) -> list[RegionReader]:
-    """The regions to check: those named, all, or the context's own; for each context.
+    """Return a reader for each region to check in each context: those named, all, or the context's own.
 
     Without `clusters` only the unfinished work is read that the probe of no cluster shows.
     """
@@ -56,7 +56,7 @@ def region_readers(
 
 
 def _region_names(connection: Connection, regions: str | None) -> Sequence[str]:
-    """The regions that the value of --regions names; the empty name stands for the context's own."""
+    """Return the regions that the value of --regions names; the empty name stands for the context's own."""
     names = split_names(regions)
     if names == [ALL]:
         return connection.aws.regions()

@@ -105,7 +105,7 @@ def _advise_client_host(session: Session) -> None:
 
 
 def _risks(results: Sequence[RegionStatus]) -> str:
-    """The sentences about the clusters that are open to takeover."""
+    """Return the sentences about the clusters that are open to takeover."""
     risks: list[str] = []
     for result in results:
         if isinstance(result.outcome, Ok):

@@ -30,7 +30,7 @@ _NOT_ASKED = "Skipped users, quorum and trust anchors (add --host)"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StatusFindingRow:
-    """One statement about a cluster."""
+    """Holds one statement about a cluster."""
 
     topic: str
     """state, hsm, zones, keys, users, kms, backup, reach, certificate, capacity, type, hold or operation."""
@@ -90,7 +90,7 @@ class ClusterStatusRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnreadRegionRow:
-    """A region that could not be read."""
+    """Names a region that could not be read."""
 
     place: str
     why: str
@@ -99,7 +99,7 @@ class UnreadRegionRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnfinishedRow:
-    """An interrupted operation that is on none of the listed clusters, or what a drill left."""
+    """Describes an interrupted operation that is on none of the listed clusters, or what a drill left."""
 
     about: str
     """The id of the operation, or of the drill's temporary cluster."""
@@ -183,7 +183,7 @@ def status_document(results: Sequence[RegionStatus], *, host: bool) -> StatusSho
 
 
 def _unchecked_hosts_note(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -> str:
-    """The sentence about the client hosts that were not tried, unless --host covers them: it reads one a cluster."""
+    """Say how many client hosts were not tried. A cluster's only host is left out, because --host reads it."""
     hosts: set[tuple[str, str]] = set()
     checks = []
     for region, status in statuses:
@@ -197,7 +197,7 @@ def _unchecked_hosts_note(statuses: Sequence[tuple[RegionReader, ClusterStatus]]
 
 
 def _with_region_commands(region: RegionReader, row: T) -> T:
-    """The row with commands for its own context and region; one answer may cover several."""
+    """Return the row with commands for its own context and region; one answer may cover several."""
     if region.shell_context is None:
         return row
     return with_runnable_commands(row, region.shell_context, None)
@@ -219,7 +219,7 @@ def _unfinished_row(region: RegionReader, work: UnfinishedWork) -> UnfinishedRow
 def _summary(
     counts: Counter[StatusSeverity], clusters: int, unread: Sequence[str], errors: Sequence[HsmctlError]
 ) -> str:
-    """`1 critical problem, 2 warnings in 3 clusters`, or that there are no problems; then the unreadable regions."""
+    """Name the unreadable regions and count the problems: `1 critical problem, 2 warnings in 3 clusters`."""
     nouns = {
         StatusSeverity.CRITICAL: "critical problem",
         StatusSeverity.WARNING: "warning",

@@ -76,7 +76,7 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
 
 
 def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
-    """One problem for each cause. The table above has the ids, so a name need only be unique there."""
+    """Yield one problem for each cause. The table above has the ids, so a name need only be unique there."""
     names = ClusterNames({row.cluster_id: row.name or "" for row in shown.clusters}, is_complete=True)
     for cluster in shown.clusters:
         for findings in _group_by_cause(cluster, wide=page.wide):
@@ -93,7 +93,7 @@ def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
 
 
 def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[StatusFindingRow]]:
-    """The noteworthy findings of a cluster; each group begins with the one that stands for it."""
+    """Group the noteworthy findings of a cluster by cause; each group begins with the one that stands for it."""
     groups: dict[Hashable, list[StatusFindingRow]] = {}
     for finding in filter(_is_noteworthy, cluster.findings):
         first = finding if finding.part_of is None else cluster.findings[finding.part_of]
@@ -118,7 +118,7 @@ def _is_missing_key(finding: StatusFindingRow) -> bool:
 
 
 def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemText:
-    """The findings that have one cause."""
+    """Describe findings that have one cause as one problem."""
     first, *others = findings
     says = first.says + _times_note(first, page.now)
     notes = []
@@ -142,7 +142,7 @@ def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemTe
 
 
 def _times_note(finding: StatusFindingRow, now: datetime) -> str:
-    """Since when it is so, and how old that knowledge is, unless its sentence says that."""
+    """Say since when a finding holds and how old that knowledge is, unless its sentence does."""
     times = []
     if finding.since:
         times.append(f"since {minute(finding.since)}")
@@ -156,7 +156,7 @@ def _times_note(finding: StatusFindingRow, now: datetime) -> str:
 
 
 def _split_advice(advice: str | None) -> Fix:
-    """The advice of a document, with the command at its end apart from its sentence."""
+    """Split advice into its sentence and the command at its end."""
     *sentence, last = parts_of(advice or "")
     if isinstance(last, Command) and sentence[-1:] == [": "]:
         return Fix(command=last, says="".join(sentence[:-1]))
@@ -184,13 +184,13 @@ def _state_cell(row: ClusterStatusRow) -> str:
 
 
 def _hsms_cell(row: ClusterStatusRow) -> str:
-    """Active and all HSMs, then active HSMs per zone by the zone's last letter: `3/3 a:1 b:1 c:1`."""
+    """Format active and all HSMs, then the active ones by the last letter of their zone: `3/3 a:1 b:1 c:1`."""
     zones = [f"{zone[-1:]}:{count}" for zone, count in row.zones.items()]
     return " ".join([f"{row.hsms_active}/{row.hsms_total}", *zones])
 
 
 def _topic_cell(topic: StatusTopic) -> Callable[[ClusterStatusRow], str]:
-    """Cell with the worst finding about a topic, in a few words."""
+    """Return the function that shows a cluster's worst finding about a topic in a few words."""
 
     def cell(row: ClusterStatusRow) -> str:
         worst = next((finding for finding in row.findings if finding.topic == topic), None)
@@ -208,7 +208,7 @@ def _cluster_symbol(row: ClusterStatusRow) -> Mark:
 
 
 def _finding_table(rows: Sequence[_ClusterFinding], page: Page, *, alone: bool) -> list[str]:
-    """The table of findings; it does not name the cluster if that is `alone`."""
+    """Return the table of findings; it does not name the cluster if that is `alone`."""
 
     def cluster_cell(row: _ClusterFinding) -> str:
         return "" if alone else row.cluster.cluster_id
@@ -230,7 +230,7 @@ def _finding_table(rows: Sequence[_ClusterFinding], page: Page, *, alone: bool) 
 
 
 def _monitoring_result(shown: StatusShown) -> Check:
-    """Result for monitoring; only critical comes before unknown."""
+    """Convert the status for a monitoring system; only critical ranks above unknown."""
     figures = {
         "clusters": len(shown.clusters),
         "hsms_active": sum(row.hsms_active for row in shown.clusters),
@@ -244,7 +244,7 @@ def _monitoring_result(shown: StatusShown) -> Check:
 
 
 def _monitoring_line(shown: StatusShown) -> str:
-    """The summary, the first problems, and all unfinished work."""
+    """Join the summary, the first problems and all unfinished work into one line."""
     problems = []
     unfinished = []
     for cluster, finding in _all_findings(shown):

@@ -94,7 +94,7 @@ MONITORING_ALERTS = (
 
 
 def rules_file(runbook: str, sync_max_age: float = 3600.0) -> str:
-    """The rules as YAML; the link of each is `runbook` with its name as the anchor."""
+    """Return the rules as YAML; the link of each is `runbook` with its name as the anchor."""
     lines = ["groups:", "  - name: hsmctl", "    rules:"]
     for alert in FINDING_ALERTS:
         for severity in alert.severities:

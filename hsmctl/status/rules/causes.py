@@ -73,7 +73,7 @@ def _follows(problem: Problem, cause: Problem, facts: Facts) -> bool:
 
 
 def _is_check_cut_off(problem: Problem, blocked: Problem, facts: Facts) -> bool:
-    """Whether a check could not connect through this host, or through an unnamed one while this reaches no HSM."""
+    """Return whether a check failed to connect through this host, or an unnamed one while this reaches no HSM."""
     if problem.cause is not Cause.NOT_CONNECTED:
         return False
     if problem.client in facts.clients:
@@ -112,7 +112,7 @@ def _is_hold_for(problem: Problem, key: Problem, facts: Facts) -> bool:
 def during_repairs(
     problems: Iterable[Problem], now: datetime, running: Sequence[Plan] = (), *, is_checking: bool = False
 ) -> tuple[Problem, ...]:
-    """The problems for somebody who watches a repair, and has started these plans or its check.
+    """Return the problems for somebody who watches a repair, and has started these plans or its check.
 
     One that lacks only its last check is in progress.
     """

@@ -24,7 +24,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
 
 def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
-    """Whether the AWS configuration lets clients reach the HSMs; no connection is made."""
+    """Judge whether the AWS configuration lets clients reach the HSMs; no connection is made."""
     for client, word in reach.verdicts.items():
         verdict = NetVerdict(word)
         says = f"{_path_sentence(reach, client, verdict)} according to the network configuration"
@@ -63,7 +63,7 @@ def of_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
 
 
 def _lost_links(reach: ClientReach, client: str, fix: Fix) -> Iterator[Problem]:
-    """Lost redundancy on a path whose verdict has another cause, such as a firewall."""
+    """Report lost redundancy on a path whose verdict has another cause, such as a firewall."""
     links = reach.link_states.get(client, ())
     if links_verdict(links) is NetVerdict.DEGRADED:
         down = [link.name for link in links if link.state is LinkState.DOWN]
@@ -91,7 +91,7 @@ def _path_sentence(reach: ClientReach, client: str, verdict: NetVerdict) -> str:
 
 
 def of_probes(facts: Facts) -> Iterator[Problem]:
-    """One problem for each client whose last probe failed, unless a blocked path or a failed HSM explains that."""
+    """Report each client whose last probe failed, unless a blocked path or a failed HSM explains that."""
     failed_by_client: dict[str, list[PastProbe]] = {}
     for probe in failed_probes(facts):
         if not _is_explained(probe, facts):
@@ -149,7 +149,7 @@ def _is_explained(probe: PastProbe, facts: Facts) -> bool:
 
 
 def of_addresses(facts: Facts) -> Iterator[Problem]:
-    """The client hosts that are not configured for the current HSMs; without any of them no application starts."""
+    """Report client hosts that are not configured for the current HSMs; with none of them no application starts."""
     if not all(hsm.state.settled for hsm in facts.cluster.hsms):
         return  # the addresses are about to change
     if not existing_hsms(facts.cluster):
@@ -186,7 +186,7 @@ def check_fix(facts: Facts, client: str) -> Fix:
 
 
 def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
-    """The broken hosts that were tried in vain, unless the stored addresses or the failure of the look name them."""
+    """Report broken hosts that were skipped, unless the stored addresses or the check's failure name them."""
     if not isinstance(facts.coverage, Ok):
         return
     evidence = facts.coverage.value.evidence
@@ -208,7 +208,7 @@ def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
 
 
 def of_availability(facts: Facts) -> Iterator[Problem]:
-    """The client hosts that refuse every key; a second HSM ends that."""
+    """Report the client hosts that refuse every key; a second HSM ends that."""
     if len(facts.cluster.active_hsms) != 1:
         return
     for open_problem in facts.open_problems:

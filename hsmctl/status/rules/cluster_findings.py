@@ -25,7 +25,7 @@ _UNKNOWN_STATE = Fix(says="this version of hsmctl does not know the state; see t
 
 
 def of_state(cluster: Cluster) -> Problem:
-    """The finding about the cluster's state."""
+    """Return the finding about the cluster's state."""
     state = cluster.state
     words = state.replace("_", " ")
     finding = Problem(
@@ -65,7 +65,7 @@ def of_state(cluster: Cluster) -> Problem:
 
 
 def continue_as_begun(state_finding: Problem, facts: Facts) -> Problem:
-    """The next step of a cluster that is not activated is to go on with the work that was begun on it."""
+    """Advise continuing the work that was begun on a cluster that is not yet activated."""
     cluster = facts.cluster
     if not cluster.state.awaits_activation:
         return state_finding
@@ -91,7 +91,7 @@ def _wait(cluster: Cluster) -> Fix:
 
 
 def of_parking(cluster: Cluster, parking: Parking) -> Iterator[Problem]:
-    """The findings about a parked cluster, instead of those about its state, its size and the age of its backups."""
+    """Judge a parked cluster. This replaces the findings about its state, its size and the age of its backups."""
     yield Problem(
         topic=StatusTopic.STATE,
         severity=StatusSeverity.OK,
@@ -119,7 +119,7 @@ def of_parking(cluster: Cluster, parking: Parking) -> Iterator[Problem]:
 
 
 def of_restore_test(cluster: Cluster) -> Problem:
-    """The only finding about the temporary cluster of a restore test, which judges that cluster itself."""
+    """Return the only finding about the temporary cluster of a restore test, which judges that cluster itself."""
     return Problem(
         topic=StatusTopic.STATE,
         severity=StatusSeverity.PENDING,
@@ -131,7 +131,7 @@ def of_restore_test(cluster: Cluster) -> Problem:
 
 
 def of_hsms(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
-    """Findings about the states of HSMs, and how many of them work."""
+    """Judge the state of each HSM, and whether enough of them work."""
     for hsm in cluster.hsms:
         if hsm.state is not HsmState.ACTIVE:
             yield _of_inactive_hsm(cluster, hsm)
@@ -191,7 +191,7 @@ def _of_inactive_hsm(cluster: Cluster, hsm: Hsm) -> Problem:
 
 
 def of_zones(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
-    """Whether the HSMs are in enough AZs. A single HSM that is not intended is reported as that alone."""
+    """Judge whether the HSMs are in enough AZs. An unintended single HSM is left to `of_hsms`."""
     zones = active_zones(cluster)
     lacks_second_hsm = len(cluster.active_hsms) == 1 and size.hsms > 1
     if not cluster.state.in_service or not zones or lacks_second_hsm:

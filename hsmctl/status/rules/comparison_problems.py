@@ -54,7 +54,7 @@ def comparison_problems(report: Report) -> tuple[Problem, ...]:
 
 
 def _of_difference(cell: Cell, rows: Sequence[ComparedKey], names: Sequence[str]) -> Problem:
-    """A difference with the HSM first, as in `hsm-b lacks key db-kek`."""
+    """Return a difference with the HSM first, as in `hsm-b lacks key db-kek`."""
     affected = sorted(
         {name for row in rows for name, hsm_cell in zip(names, row.cells, strict=True) if hsm_cell is cell}
     )
@@ -68,7 +68,7 @@ def _of_difference(cell: Cell, rows: Sequence[ComparedKey], names: Sequence[str]
         severity=severity,
         cause=cause,
         brief=f"{len(rows):,} {cell}",
-        says=f"{_listed(affected)} {verb} {noun} {_listed([str(row.identity) for row in rows])}",
+        says=f"{_names_text(affected)} {verb} {noun} {_names_text([str(row.identity) for row in rows])}",
         discriminator=cell,
         hsms=tuple(affected),
         remedy=Remedy(suggestion=suggestion),
@@ -93,7 +93,7 @@ def _of_unreadable(report: Report) -> Iterator[Problem]:
             severity=StatusSeverity.UNKNOWN,
             cause=Cause.UNREAD,
             brief=f"{len(names)} unreadable",
-            says=f"{_listed(names)} {verb} unreadable: {reason}",
+            says=f"{_names_text(names)} {verb} unreadable: {reason}",
             about=names[0],
             hsms=names,
             grade=None,
@@ -107,7 +107,7 @@ def reason_of(error: HsmctlError) -> str:
     return _ERRNO.sub("", error.why or error.what)
 
 
-def _listed(names: Sequence[str]) -> str:
+def _names_text(names: Sequence[str]) -> str:
     text = ", ".join(names[:_NAMED])
     if len(names) > _NAMED:
         text += f" and {len(names) - _NAMED} more"

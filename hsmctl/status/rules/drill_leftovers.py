@@ -22,7 +22,7 @@ LONGEST_DRILL = timedelta(hours=3)
 
 
 def is_being_tested(cluster: Cluster, now: datetime) -> bool:
-    """Whether a restore test may still be using this temporary cluster, so that no check judges it."""
+    """Return whether a restore test may still be using this temporary cluster, so that no check judges it."""
     return cluster.is_temporary and cluster.created is not None and now - cluster.created <= LONGEST_DRILL
 
 
@@ -58,7 +58,10 @@ def leftovers(
 ) -> tuple[DrillLeftover, ...]:
     """What drills left in a region: clusters by their tag, and backups of clusters that a drill has deleted."""
     drills = {drill_of(operation): operation for operation in operations if operation.plan.noun == NOUN}
-    by_cluster = {leftover.cluster_id: leftover for leftover in (*_deleted(drills), *_tagged(clusters, drills))}
+    by_cluster = {
+        leftover.cluster_id: leftover
+        for leftover in (*_deleted_leftovers(drills), *_tagged_leftovers(clusters, drills))
+    }
     existing = {cluster.cluster_id for cluster in clusters if cluster.state is not ClusterState.DELETED}
     return tuple(
         leftover
@@ -67,7 +70,7 @@ def leftovers(
     )
 
 
-def _tagged(clusters: Sequence[Cluster], drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
+def _tagged_leftovers(clusters: Sequence[Cluster], drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
     for cluster in clusters:
         if TAG in cluster.tags and cluster.source_backup_id:
             yield DrillLeftover(
@@ -80,7 +83,7 @@ def _tagged(clusters: Sequence[Cluster], drills: Mapping[str, Operation]) -> Ite
             )
 
 
-def _deleted(drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
+def _deleted_leftovers(drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
     for drill, operation in drills.items():
         for record in operation.steps:
             if record.step.action == ClusterAction.DELETE_CLUSTER and record.state is StepState.DONE:

@@ -28,7 +28,7 @@ EXPIRES_SOON = timedelta(days=30)
 
 
 def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
-    """CloudWatch's metric HsmUnhealthy of each active HSM; no value does not mean 0 (user guide, hsm-metrics-cw)."""
+    """Judge each active HSM by the metric HsmUnhealthy; no value does not mean 0 (user guide, hsm-metrics-cw)."""
     healthy_at: list[datetime] = []
     for hsm in cluster.active_hsms:
         series = samples.get(hsm.hsm_id)
@@ -74,7 +74,7 @@ def _of_silent_hsm(cluster: Cluster, hsm_id: str) -> Problem:
 
 
 def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Problem]:
-    """The KMS key stores that use the cluster, and whether it meets the requirements of KMS."""
+    """Judge the KMS key stores that use the cluster, and whether it meets the requirements of KMS."""
     linked = [store for store in stores if store.cluster_id == cluster.cluster_id]
     if not linked:
         says = "no KMS key store uses the cluster"
@@ -113,7 +113,7 @@ def _of_key_store(store: KeyStore) -> Problem:
 
 
 def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]) -> Iterator[Problem]:
-    """The age of the newest READY backup."""
+    """Judge the age of the newest READY backup."""
     backup_check = checked(facts.cluster, backups, facts.at, oldest_allowed)
     created = backup_check.newest.created if backup_check.newest else None
     seconds = None
@@ -145,7 +145,7 @@ def of_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Backup]
 
 
 def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
-    """A failed restore drill, until the same backup or a newer one passes."""
+    """Report a failed restore drill, until the same backup or a newer one passes."""
     cluster_id = facts.cluster.cluster_id
     failed = unresolved_failure(cluster_id, drills)
     if failed is None:
@@ -164,7 +164,7 @@ def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
 
 
 def of_certificates(now: datetime, expiries: Sequence[CertificateExpiry]) -> Iterator[Problem]:
-    """Certificates that have expired or expire soon; if there is none, the next expiry."""
+    """Report the certificates that have expired or expire soon; if there is none, the next expiry."""
     expiring = [certificate for certificate in expiries if certificate.expires - now <= EXPIRES_SOON]
     for certificate in expiring:
         yield _of_expiring_certificate(certificate, now)
@@ -209,7 +209,7 @@ def of_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
 
 
 def of_capacity(facts: Facts) -> Iterator[Problem]:
-    """Used part of each limit of this HSM type, in percent; none of these limits can be raised."""
+    """Judge how much of each limit of this HSM type is used; none of these limits can be raised."""
     if facts.cluster.hsms:
         yield _of_hsm_limit(facts)
     hsm_limits = limits(facts.cluster.hsm_type)
@@ -285,7 +285,7 @@ def _of_limit(what: str, used: int, limit: int, where: str = "") -> Problem:
 
 
 def of_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
-    """A warning if the cluster is on hold; a hold that could not be read is never no hold."""
+    """Warn if the cluster is on hold; a hold that could not be read is unknown, not absent."""
     if isinstance(outcome, Failed):
         says = f"cannot tell whether it is on hold: {outcome.error}"
         yield replace(of_error(StatusTopic.HOLD, "holds", outcome.error), says=says)
@@ -302,7 +302,7 @@ def of_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
 
 
 def of_operations(operation_ids: Sequence[str]) -> Iterator[Problem]:
-    """A warning for every interrupted operation."""
+    """Warn of every interrupted operation."""
     for operation_id in operation_ids:
         yield Problem(
             topic=StatusTopic.OPERATION,
@@ -316,7 +316,7 @@ def of_operations(operation_ids: Sequence[str]) -> Iterator[Problem]:
 
 
 def of_journal_losses(losses: Sequence[str]) -> Iterator[Problem]:
-    """With a damaged journal it is unknown whether an operation is open."""
+    """Report damage to the journal, which leaves it unknown whether an operation is open."""
     for number, says in enumerate(losses):
         yield Problem(
             topic=StatusTopic.OPERATION,

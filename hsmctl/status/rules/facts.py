@@ -130,7 +130,7 @@ class Facts:
 
     @property
     def parking(self) -> Parking | None:
-        """How the cluster is parked; None unless it is known to be."""
+        """Return how the cluster is parked; None unless it is known to be."""
         backups = value_or(self.backups, None)
         return find_parking(self.cluster, self.size, value_or(self.operations, ()), backups, self.at)
 
@@ -146,7 +146,7 @@ class Facts:
 
     @property
     def situation(self) -> Situation:
-        """What the next steps depend on."""
+        """Return what the next steps depend on."""
         series = self.coverage.value.evidence.series if isinstance(self.coverage, Ok) else {}
         return Situation(
             cluster=self.cluster,

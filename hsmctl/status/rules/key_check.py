@@ -19,7 +19,7 @@ _TOPICS = (StatusTopic.KEYS, StatusTopic.USERS)
 
 
 def needs_key_check(cluster: Cluster) -> bool:
-    """Whether it has HSMs whose keys can differ, and is meant to last."""
+    """Return whether it has HSMs whose keys can differ, and is meant to last."""
     return has_keys(cluster) and len(cluster.active_hsms) > 1 and not cluster.is_temporary
 
 
@@ -47,7 +47,7 @@ def _unlisted_users(status: ClusterStatus) -> list[str]:
 
 
 def key_check_age(status: ClusterStatus) -> timedelta | None:
-    """The time since then; zero for a cluster that needs no check."""
+    """Return the time since the keys were last listed; zero for a cluster that needs no check."""
     if not needs_key_check(status.cluster) or _is_only_counted(status):
         return timedelta()
     if status.facts and (listed_at := keys_listed_at(status)):
@@ -70,7 +70,7 @@ def is_unchecked(problem: Problem) -> bool:
 
 
 def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCode, str] | None:
-    """The exit code and the reason if `--require-keys` is not met."""
+    """Return the exit code and the reason if `--require-keys` is not met."""
     if not needs_key_check(status.cluster):
         return None
     for problem in differences(status):

@@ -118,7 +118,7 @@ def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ..
     says = f"A finding about a cluster or an operation: {_SCALE}."
     levels = _family("hsmctl_finding_level", says, _finding_levels(regions))
     says = "An interrupted operation or the remains of a restore test, with the command that ends it; always 1."
-    unfinished = _family("hsmctl_unfinished_work", says, _unfinished(regions))
+    unfinished = _family("hsmctl_unfinished_work", says, _unfinished_series(regions))
     return tuple(metric for metric in (levels, unfinished) if metric.samples)
 
 
@@ -238,7 +238,7 @@ def _hsm_counts(regions: Iterable[RegionMetrics], count_of: Callable[[HsmCounts]
                 yield {**labels, "hsm": counts.hsm_id, "zone": counts.zone}, count
 
 
-def _unfinished(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+def _unfinished_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
     for region in regions:
         on_clusters = [UnfinishedWork(problem=problem) for status in region.statuses for problem in status.problems]
         for work in (*region.unfinished, *on_clusters):

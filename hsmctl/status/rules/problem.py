@@ -32,18 +32,18 @@ class StatusSeverity(Scale):
 
     @classmethod
     def of(cls, word: Scale) -> StatusSeverity:
-        """The severity of a word of another scale, such as the state of an HSM or the verdict on a path."""
+        """Return the severity of a word of another scale, such as the state of an HSM or the verdict on a path."""
         if word.mark is Mark.PENDING:
             return cls.PENDING
         return cls[word.level.name]
 
     @property
     def rank(self) -> int:
-        """Its position; 0 is the worst."""
+        """Return the position by which severities are sorted; 0 is the worst."""
         return _SEVERITIES.index(self)
 
     def graded_mark(self, grade: Grade | None) -> Mark:
-        """Its mark; that of OK says how well this is known."""
+        """Return the sign of this severity; that of OK shows how strong the evidence is."""
         if self is StatusSeverity.OK and grade is not None:
             return grade.mark
         return self.mark
@@ -211,33 +211,33 @@ class Problem:
 
     @property
     def identity(self) -> ProblemIdentity:
-        """Two problems with one identity are the same problem."""
+        """Return the value by which two reports are recognized as the same problem."""
         cluster = self.cluster.cluster_id if self.cluster else self.location
         return ProblemIdentity(cluster, self.topic, self.cause, (self.about, self.discriminator))
 
     @property
     def mark(self) -> Mark:
-        """Its sign in tables and screens."""
+        """Return the problem's sign in tables and screens."""
         return self.severity.graded_mark(self.grade)
 
     @property
     def is_unread_region(self) -> bool:
-        """Whether it only says that the clusters of a region, or their status, could not be read."""
+        """Return whether it only says that the clusters of a region, or their status, could not be read."""
         return self.cluster is None and self.topic is StatusTopic.STATE and self.cause is Cause.UNREAD
 
     def concerns(self, hsm_id: str) -> bool:
-        """Whether its sign is also that of this HSM: it names the HSM, or no HSM could be read."""
+        """Return whether the problem affects this HSM: it names the HSM, or no HSM could be read."""
         hides_every_hsm = self.topic is StatusTopic.HSM and self.cause is Cause.UNREAD
         return hides_every_hsm or hsm_id in self.hsms
 
     @property
     def next_step(self) -> Fix:
-        """What to offer an operator."""
+        """Return the step to offer an operator: the suggestion if there is one, else the fix."""
         return self.remedy.suggestion or self.remedy.fix
 
 
 def of_error(topic: StatusTopic, about: str, error: HsmctlError) -> Problem:
-    """The problem that something could not be read."""
+    """Return the problem that something could not be read."""
     return Problem(
         topic=topic,
         severity=StatusSeverity.UNKNOWN,
@@ -252,7 +252,7 @@ def of_error(topic: StatusTopic, about: str, error: HsmctlError) -> Problem:
 
 
 def ranked(problems: Iterable[Problem]) -> tuple[Problem, ...]:
-    """The problems, worst first and each once; of two with one identity the worse, or else the first, is kept."""
+    """Sort problems worst first. Of two with one identity, keep the worse, or else the first."""
     by_identity: dict[ProblemIdentity, Problem] = {}
     for problem in sorted(problems, key=lambda problem: problem.severity.rank):
         by_identity.setdefault(problem.identity, problem)

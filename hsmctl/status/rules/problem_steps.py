@@ -27,7 +27,7 @@ from hsmctl.sync.rules.situation import Situation
 
 
 def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
-    """The problems with their steps. That of a hold depends on the others."""
+    """Give each problem its steps. A hold gets its step last, because that depends on the others."""
     situation = facts.situation
     problems = [_with_password_step(problem, facts) for problem in problems]
     findings = iter(with_next_steps([problem.sync_finding for problem in problems if problem.sync_finding], situation))
@@ -81,7 +81,7 @@ def _with_hsm_steps(problem: Problem, situation: Situation, facts: Facts) -> Pro
 
 
 def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Steps:
-    """While an HSM has failed, a plain `hsm add` or `cluster scale` is refused: too few HSMs need its replacement."""
+    """Return the steps for a small or degraded cluster. A failed HSM comes first, because it blocks `hsm add`."""
     if problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.KMS:  # no setting changes what KMS needs
         return changing_cluster_steps(situation) or (growth_step(situation, IntendedSize()),)
     if problem.cause is Cause.TOO_FEW:
@@ -93,7 +93,7 @@ def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Step
 
 
 def _with_steps(problem: Problem, steps: Sequence[NextStep], repair: Repair | None = None) -> Problem:
-    """A step of a replacement is only a suggestion, because scripts may run a fix."""
+    """Make these steps the problem's remedy. Replacing an HSM is only suggested, because scripts may run a fix."""
     if not steps:
         return problem
     due_steps = [step for step in steps if step.due]

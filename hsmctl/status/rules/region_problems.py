@@ -10,7 +10,7 @@ from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, 
 
 
 def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
-    """The clusters or their status could not be read; `where` names context and region if several are shown."""
+    """Report that clusters or their status could not be read; `where` names context and region among several."""
     says = str(error)
     if where:
         says = f"could not be read: {error}"
@@ -18,7 +18,7 @@ def of_unread_region(error: HsmctlError, where: str = "") -> Problem:
 
 
 def of_slow_aws(seconds: float) -> Problem:
-    """Listing the clusters took this long."""
+    """Report that listing the clusters took too long."""
     return Problem(
         topic=StatusTopic.STATE,
         severity=StatusSeverity.WARNING,

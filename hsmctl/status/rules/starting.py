@@ -21,7 +21,7 @@ _FIRST_BACKUP = timedelta(hours=1)
 
 
 def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
-    """The HSMs of which CloudWatch has too few values, if that is the problem."""
+    """Return the HSMs of which CloudWatch has too few values, if that is the problem."""
     if problem.cause is Cause.NO_METRIC:
         return frozenset(problem.hsms)
     is_count = problem.sync_finding is not None and problem.sync_finding.kind is EvidenceKind.COUNT
@@ -33,7 +33,7 @@ def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
 
 
 def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[Problem]:
-    """The problems; those that only need time are pending."""
+    """Mark the problems that only need time as pending."""
     cluster_id = facts.cluster.cluster_id
     for problem in problems:
         silent = hsms_without_metrics(problem, facts)

@@ -73,18 +73,18 @@ class ClusterStatus:
 
     @property
     def severity(self) -> StatusSeverity:
-        """The worst severity."""
+        """Return the worst severity."""
         if not self.findings:
             return StatusSeverity.UNKNOWN
         return self.findings[0].severity
 
     @property
     def problems(self) -> tuple[Problem, ...]:
-        """Findings that are not ok."""
+        """Return the findings that are not ok."""
         return tuple(finding for finding in self.findings if finding.severity is not StatusSeverity.OK)
 
     def on(self, topic: StatusTopic) -> Problem | None:
-        """The worst finding about a topic."""
+        """Return the worst finding about a topic."""
         return next((finding for finding in self.findings if finding.topic is topic), None)
 
 
@@ -117,7 +117,7 @@ def worst_first(statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
 def exit_code(
     statuses: Sequence[ClusterStatus], failed: Sequence[HsmctlError], others: Sequence[Problem] = ()
 ) -> ExitCode:
-    """Exit code: NO before PARTIAL before UNKNOWN.
+    """Return the exit code of a status; NO takes precedence over PARTIAL, and that over UNKNOWN.
 
     `failed` has the errors of regions that could not be read, `others` the problems that belong to no cluster.
     """
@@ -134,13 +134,13 @@ def exit_code(
 
 
 def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
-    """All findings. Within one severity, their order here is the order in which they are shown."""
+    """Yield all findings. Within one severity, their order here is the order in which they are shown."""
     cluster = facts.cluster
     if is_being_tested(cluster, facts.at):
         yield of_restore_test(cluster)
         return
     stored = list(of_open_problems(facts))
-    paths = _from(facts.reach, StatusTopic.REACH, "reach", partial(of_reach, cluster.cluster_id))
+    paths = _judge_source(facts.reach, StatusTopic.REACH, "reach", partial(of_reach, cluster.cluster_id))
     clients = [*of_probes(facts), *of_addresses(facts)]
     # A client that misses HSMs is a symptom if one of these says why.
     troubled_clients = {path.client for path in paths if path.severity is StatusSeverity.CRITICAL}
@@ -155,16 +155,20 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
         yield continue_as_begun(of_state(cluster), facts)
         yield from of_hsms(cluster, facts.size)
     yield from of_zones(cluster, facts.size)
-    yield from _from(facts.unhealthy, StatusTopic.HSM, "health", partial(of_health, cluster))
-    for finding in _from(facts.coverage, StatusTopic.KEYS, "keys", partial(of_coverage, facts, stored)):
+    yield from _judge_source(facts.unhealthy, StatusTopic.HSM, "health", partial(of_health, cluster))
+    for finding in _judge_source(facts.coverage, StatusTopic.KEYS, "keys", partial(of_coverage, facts, stored)):
         if finding.client not in troubled_clients:
             yield finding
-    yield from _from(facts.memory, StatusTopic.KEYS, "last check", lambda _: of_last_check(facts, troubled_clients))
-    yield from _from(facts.stores, StatusTopic.KMS, "KMS stores", partial(of_key_stores, cluster))
+    yield from _judge_source(
+        facts.memory, StatusTopic.KEYS, "last check", lambda _: of_last_check(facts, troubled_clients)
+    )
+    yield from _judge_source(facts.stores, StatusTopic.KMS, "KMS stores", partial(of_key_stores, cluster))
     if not parking or isinstance(facts.backups, Failed):
-        yield from _from(facts.backups, StatusTopic.BACKUP, "backups", partial(of_backup, facts, oldest_backup))
-    yield from _from(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
-    yield from _from(facts.expiries, StatusTopic.CERTIFICATE, "certificates", partial(of_certificates, facts.at))
+        yield from _judge_source(facts.backups, StatusTopic.BACKUP, "backups", partial(of_backup, facts, oldest_backup))
+    yield from _judge_source(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
+    yield from _judge_source(
+        facts.expiries, StatusTopic.CERTIFICATE, "certificates", partial(of_certificates, facts.at)
+    )
     yield from paths
     # Before the clients: an interrupted removal has taken an address off them, which configuring would put back.
     yield from of_operations(value_or(facts.open_operations, ()))
@@ -172,23 +176,23 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     explained_clients = troubled_clients | {problem.client for problem in stored}
     yield from (problem for problem in of_skipped_hosts(facts) if problem.client not in explained_clients)
     yield from of_availability(facts)
-    yield from _from(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(of_sessions, cluster))
+    yield from _judge_source(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(of_sessions, cluster))
     yield from of_capacity(facts)
     yield from of_type(cluster, facts.at)
     yield from of_hold(facts.hold)
     # Of the whole journal, only that it could not be read is a finding.
-    yield from _from(facts.operations, StatusTopic.OPERATION, "operations", lambda _: ())
-    yield from _from(facts.open_operations, StatusTopic.OPERATION, "operations", lambda _: ())
-    yield from _from(facts.journal_losses, StatusTopic.OPERATION, "operations", of_journal_losses)
+    yield from _judge_source(facts.operations, StatusTopic.OPERATION, "operations", lambda _: ())
+    yield from _judge_source(facts.open_operations, StatusTopic.OPERATION, "operations", lambda _: ())
+    yield from _judge_source(facts.journal_losses, StatusTopic.OPERATION, "operations", of_journal_losses)
     yield from stored
     if facts.own_check:
         yield replace(of_error(StatusTopic.KEYS, "keys not checked", facts.own_check.error), brief="not checked")
 
 
-def _from(
+def _judge_source(
     outcome: Outcome[T] | None, topic: StatusTopic, about: str, judge: Callable[[T], Iterable[Problem]]
 ) -> list[Problem]:
-    """Findings of one source; if it could not be read, an unknown finding."""
+    """Judge what one source has answered; a source that could not be read gives an unknown finding."""
     if isinstance(outcome, Ok):
         return list(judge(outcome.value))
     if isinstance(outcome, Failed):
@@ -197,7 +201,7 @@ def _from(
 
 
 def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
-    """The findings with those of a comparison by this process, which says more than the recorded verdict."""
+    """Return the findings with those of a comparison by this process, which says more than the recorded verdict."""
     comparison = facts.comparison
     if comparison is None:
         return findings
@@ -211,7 +215,7 @@ def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
 
 
 def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
-    """Whether a comparison says the same in more detail.
+    """Return whether a comparison says the same in more detail.
 
     Counts that differ while it finds nothing stay, because one of the two must be wrong. So does a later check.
     """

@@ -67,7 +67,7 @@ def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport)
 
 
 def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stored: Sequence[Problem]) -> bool:
-    """Whether counts differ by no more than the keys or users that are known to be missing."""
+    """Return whether counts differ by no more than the keys or users that are known to be missing."""
     is_new_gap_of_users = finding.name == USER_METRIC and finding.severity is EvidenceSeverity.NOTE
     if finding.kind is not EvidenceKind.COUNT or not (finding.hsms or is_new_gap_of_users):
         return False
@@ -83,7 +83,7 @@ def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stor
 
 
 def _absent_keys(problem: Problem, gap: CoverageFinding) -> int:
-    """How many keys of a gap a stored problem accounts for. A key that is newer than a lasting gap is not its cause."""
+    """Count the keys of a gap that a stored problem explains. A key newer than a lasting gap is not its cause."""
     key = problem.sync_finding
     if key is None or problem.severity is StatusSeverity.UNKNOWN:
         return 0
@@ -95,7 +95,7 @@ def _absent_keys(problem: Problem, gap: CoverageFinding) -> int:
 
 
 def _of_finding(finding: CoverageFinding, at: datetime | None = None) -> Problem:
-    """A finding of a sync check as a problem; `at` is when an earlier check saw it."""
+    """Convert a finding of a sync check into a problem; `at` is when an earlier check saw it."""
     topic = _topic_of(finding)
     cause = _cause_of(finding)
     severity = StatusSeverity.of(finding.severity)
@@ -194,7 +194,7 @@ def _of_count(topic: StatusTopic, metric: str, count: int, noun: str, evidence: 
 
 
 def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]:
-    """The last sync check with its age, and what checks have left open that is no problem of its own."""
+    """Yield the last sync check with its age, and what checks have left open that is no problem of its own."""
     last = facts.last_check
     results = []
     for problem in filter(_is_about_check, facts.open_problems):
@@ -251,7 +251,7 @@ def _has_own_problem(gap: CoverageFinding, facts: Facts, troubled_clients: set[s
 
 
 def of_open_problems(facts: Facts) -> Iterator[Problem]:
-    """The open problems of keys, users, policies and client set-ups; the halves of a key pair are one."""
+    """Yield the open problems of keys, users, policies and client set-ups; the halves of a key pair are one."""
     listed: set[Hashable] = set()
     further_keys = []
     for problem in facts.open_problems:
@@ -278,7 +278,7 @@ def of_open_problems(facts: Facts) -> Iterator[Problem]:
 
 
 def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> Iterator[Problem]:
-    """A key that was being copied at an earlier check. Once it is no longer new, nobody knows whether it arrived."""
+    """Report a key that an earlier check saw being copied. Once it is no longer new, its arrival is unknown."""
     if isinstance(facts.coverage, Ok) and _are_equal_after(facts.coverage.value, at):
         return
     if facts.parking:
@@ -303,7 +303,7 @@ def _are_equal_after(report: CoverageReport, at: datetime) -> bool:
 
 
 def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
-    """A problem of which only the sentence was stored."""
+    """Return a problem of which only the sentence was stored."""
     cluster_id = facts.cluster.cluster_id
     stored = open_problem.finding
     seen_at = open_problem.found_in.at

@@ -47,7 +47,7 @@ class UnfinishedWork:
 
 
 def of_interrupted(operation: Operation) -> UnfinishedWork:
-    """An open operation that no process is running."""
+    """Report an open operation that no process is running."""
     problem = Problem(
         topic=StatusTopic.OPERATION,
         severity=StatusSeverity.WARNING,
@@ -62,7 +62,7 @@ def of_interrupted(operation: Operation) -> UnfinishedWork:
 
 
 def of_remains(cluster_id: str, drill: str, cluster: Cluster | None, since: datetime | None) -> UnfinishedWork:
-    """A temporary cluster whose drill has ended; `cluster` is None if only its backups are left."""
+    """Report a temporary cluster whose drill has ended; `cluster` is None if only its backups are left."""
     if cluster is None or cluster.state is ClusterState.DELETED:
         says = f"a restore test left backups of its temporary cluster {cluster_id}; they contain all your keys"
     elif cluster.hsms:

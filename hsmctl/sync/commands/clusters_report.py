@@ -28,7 +28,7 @@ _MOST_IN_LINE = 5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterRow:
-    """The result of one cluster."""
+    """Holds the result of one cluster."""
 
     cluster_id: str
     name: str | None
@@ -46,7 +46,7 @@ class ClusterRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClustersReport:
-    """The results of all clusters of a context."""
+    """Holds the results of all clusters of a context."""
 
     verdict: str
     """That of the worst cluster, as is the exit code."""
@@ -57,7 +57,7 @@ class ClustersReport:
 
 
 def clusters_document(outcomes: Mapping[str, ClusterOutcome], names: ClusterNames, aws_requests: int) -> ClustersReport:
-    """The document of the outcomes by cluster id."""
+    """Build the answer from the outcome of each cluster."""
     rows = [_row(cluster_id, outcome, names, aws_requests) for cluster_id, outcome in outcomes.items()]
     rows.sort(key=lambda row: (not row.exit, _WORST_VERDICT_FIRST.index(row.verdict), row.name or "", row.cluster_id))
     tally = Counter(map(_outcome_word, rows))
@@ -90,7 +90,7 @@ def _row(cluster_id: str, outcome: ClusterOutcome, names: ClusterNames, aws_requ
 
 
 def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
-    """A line for each cluster, then the whole result of those that need attention."""
+    """Yield a line for each cluster, then the whole result of those that need attention."""
     for row in report.clusters:
         yield f"{_mark(row).glyph} {page.clusters.short(row.cluster_id)}: {row.says}."
         if row.hint:
@@ -114,7 +114,7 @@ def _mark(row: ClusterRow) -> Mark:
 
 
 def _row_check(row: ClusterRow) -> Check:
-    """One cluster for a monitoring system. It is OK exactly if its exit code is 0."""
+    """Convert a cluster's result for a monitoring system. It is OK exactly if its exit code is 0."""
     check = Check(level=Level.UNKNOWN, says=row.says, figures={})
     if row.coverage:
         check = coverage_check(row.coverage)

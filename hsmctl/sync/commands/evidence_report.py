@@ -173,7 +173,7 @@ def _row(finding: CoverageFinding) -> EvidenceRow:
 
 
 def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
-    """The result as text."""
+    """Yield the result as text."""
     has_passed = coverage.verdict in (SyncVerdict.NO_DIFFERENCE_SEEN, SyncVerdict.PARKED)
     if has_passed:
         yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {coverage.not_checked or ''}".strip()
@@ -224,13 +224,13 @@ def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
         yield ProblemText(
             mark=EvidenceSeverity(row.severity).mark,
             places=(page.clusters.short(coverage.cluster_id),),
-            says=_dated(row),
+            says=_headline_with_date(row),
             notes=tuple(notes),
             steps=current_steps(row.next_steps) or (Fix(says=row.repair or ""),),
         )
 
 
-def _dated(row: EvidenceRow) -> str:
+def _headline_with_date(row: EvidenceRow) -> str:
     if row.since:
         return f"{row.headline} (since {minute(row.since)})"
     return row.headline

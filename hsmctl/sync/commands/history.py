@@ -198,7 +198,7 @@ def _report_lines(rows: Sequence[ReportRow], page: Page) -> Iterator[str]:
         if row.open_since:
             yield f"  failing for {age(page.now, row.open_since)}"
         if row.median_seconds is not None and row.longest_seconds is not None:
-            lasted = f"median {_lasted(row.median_seconds)}, longest {_lasted(row.longest_seconds)}"
+            lasted = f"median {_duration_text(row.median_seconds)}, longest {_duration_text(row.longest_seconds)}"
             yield f"  {counted(row.healed, 'earlier problem')}: {lasted}"
         for key, times in list(row.flapping.items())[:_MOST_NAMED]:
             yield f"  {Mark.ATTENTION.glyph} {key} went out of sync {times:,} times"
@@ -214,7 +214,7 @@ def _spark_table(rows: Sequence[SparkRow], page: Page) -> list[str]:
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
-def _lasted(seconds: float) -> str:
+def _duration_text(seconds: float) -> str:
     """A length of time in its largest unit, such as `5 min`."""
     for unit_seconds, unit in ((86400, "d"), (3600, "h"), (60, "min")):
         if seconds >= unit_seconds:

@@ -217,8 +217,8 @@ def _scarce(row: ScarceKey) -> ScarceRow:
 
 
 def _baseline(changes: BaselineChanges) -> BaselineRow:
-    gone = tuple(map(_titled, changes.gone))
-    changed = tuple(map(_titled, changes.changed))
+    gone = tuple(map(_name_with_class, changes.gone))
+    changed = tuple(map(_name_with_class, changes.changed))
     return BaselineRow(
         taken_at=changes.taken_at,
         gone=gone,
@@ -230,7 +230,7 @@ def _baseline(changes: BaselineChanges) -> BaselineRow:
     )
 
 
-def _titled(name: Identity) -> str:
+def _name_with_class(name: Identity) -> str:
     return f"{name} ({name.object_class})"
 
 
@@ -458,7 +458,7 @@ def _differences_in_words(row: DifferenceRow) -> Iterator[str]:
 
 
 def comparison_check(report: SyncReport) -> Check:
-    """The result for a monitoring system."""
+    """Return the result for a monitoring system."""
     differences = [f"{_name(row)} {'; '.join(_differences_in_words(row))}" for row in report.differences[:_MOST_NAMED]]
     if len(report.differences) > _MOST_NAMED:
         differences.append(f"{len(report.differences) - _MOST_NAMED} more")

@@ -299,7 +299,7 @@ def _show_comparison(session: Session, result: ComparisonResult, request: SyncRe
 
 
 def _view(view: View[T], request: SyncRequest, code: ExitCode) -> View[T]:
-    """The view of a result with this exit code. What --require-keys lets pass is OK for Nagios and JUnit too."""
+    """Return the view of a result with this exit code. What --require-keys lets pass is OK for Nagios and JUnit too."""
     check_of = view.check
     if not (request.requirements.listed_keys and code is ExitCode.OK and check_of):
         return view
@@ -307,7 +307,7 @@ def _view(view: View[T], request: SyncRequest, code: ExitCode) -> View[T]:
 
 
 def _suggest_next_check(session: Session, result: ComparisonResult, request: SyncRequest) -> None:
-    """Keys that are changing need only time; for anything else, the evidence of the cluster names cause and steps."""
+    """Advise the next check: keys that are changing need only time, anything else the cluster's evidence."""
     report = result.report
     for gap in result.gaps:
         for step in gap.steps:

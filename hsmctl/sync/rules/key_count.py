@@ -19,7 +19,7 @@ class KeyCount:
     """Whether it keeps changing, or the audit logs show a newer key that was not listed."""
 
     def beside(self, listed_keys: int) -> int | None:
-        """The count to compare a listing with. One that is changing equals the listing only by chance."""
+        """Return the count to compare a listing with. One that is changing equals the listing only by chance."""
         if self.is_changing and self.keys == listed_keys:
             return None
         return self.keys

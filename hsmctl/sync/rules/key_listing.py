@@ -13,7 +13,7 @@ from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterKeyListing:
-    """The keys of a cluster, as far as hsmctl may see them. User names are in lower case."""
+    """Holds the keys of a cluster, as far as hsmctl may see them. User names are in lower case."""
 
     keys: tuple[ReportedKey, ...] = ()
     """Each key once."""
@@ -38,7 +38,7 @@ class ClusterKeyListing:
         return KeyScope.of(listed_keys, self.listed_by, self.unlisted, self.count.beside(listed_keys))
 
     def with_keys(self, user: str, keys: Sequence[ReportedKey], missed_keys: int = 0) -> ClusterKeyListing:
-        """The listing with the keys of one more user. A public key may show its owner only to that owner."""
+        """Return the listing with the keys of one more user. A public key may show its owner only to that owner."""
         by_reference = {key.reference: key for key in self.keys}
         lister = dict(self.lister)
         for key in keys:
@@ -59,14 +59,14 @@ class ClusterKeyListing:
         )
 
     def with_unlisted(self, other: UnlistedUser) -> ClusterKeyListing:
-        """The listing with one more user who has listed nothing."""
+        """Return the listing with one more user who has listed nothing."""
         other = replace(other, accepted=other.user in self.accepted_users)
         return replace(self, unlisted=(*self.unlisted, other))
 
     def with_error(
         self, user: str, error: HsmctlError, reason: UnlistedReason = UnlistedReason.FAILED
     ) -> ClusterKeyListing:
-        """The listing with a failure. It leaves the user out, unless the keys were listed before it."""
+        """Return the listing with a failure. It leaves the user out, unless the keys were listed before it."""
         listing = replace(self, errors={**self.errors, user: error})
         if user in self.listed_by:
             return listing
@@ -75,5 +75,5 @@ class ClusterKeyListing:
 
     @property
     def unaccepted_errors(self) -> dict[str, HsmctlError]:
-        """The `errors` of the users whose keys must be listed."""
+        """Return the `errors` of the users whose keys must be listed."""
         return {user: error for user, error in self.errors.items() if user not in self.accepted_users}

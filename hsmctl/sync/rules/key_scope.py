@@ -39,7 +39,7 @@ class UnlistedUser:
 
     @property
     def has_failed(self) -> bool:
-        """Whether hsmctl has tried to list the keys."""
+        """Return whether hsmctl has tried to list the keys."""
         return self.reason not in (UnlistedReason.NO_PASSWORD, UnlistedReason.KMS, UnlistedReason.NOT_ASKED)
 
 
@@ -65,7 +65,7 @@ class KeyScope:
         unlisted: Iterable[UnlistedUser] | None,
         counted_keys: int | None,
     ) -> KeyScope:
-        """The scope of a listing, given AWS's count. A count below the listing is outdated, and shows nothing."""
+        """Derive a listing's scope from AWS's count. A count below the listing is outdated, and shows nothing."""
         unseen_keys = None
         if counted_keys is not None and counted_keys >= listed_keys:
             unseen_keys = counted_keys - listed_keys
@@ -82,44 +82,44 @@ class KeyScope:
 
     @property
     def unlisted_users(self) -> tuple[str, ...]:
-        """The names of the users in `unlisted`."""
+        """Return the names of the users in `unlisted`."""
         return tuple(other.user for other in self.unlisted or ())
 
     @property
     def rests_on_count(self) -> bool:
-        """Whether only AWS's count says that the other users have no keys."""
+        """Return whether only AWS's count says that the other users have no keys."""
         return self.complete and self.unlisted != ()
 
     @property
     def open_users(self) -> tuple[str, ...]:
-        """Those of them who may have keys that are not covered."""
+        """Return the unlisted users who may have keys that are not covered."""
         return () if self.complete else self.unlisted_users
 
     @property
     def missing(self) -> tuple[UnlistedUser, ...]:
-        """The users whose keys a result needs and does not have."""
+        """Return the users whose keys a result needs and does not have."""
         if self.complete:
             return ()
         return tuple(other for other in self.unlisted or () if not other.accepted)
 
     @property
     def only_missing_user(self) -> str:
-        """The name by which a waiver accepts the `missing` keys; empty unless they are those of one user."""
+        """Return the name by which a waiver accepts the `missing` keys; empty unless they are those of one user."""
         return self.missing[0].user if len(self.missing) == 1 else ""
 
     @property
     def is_enough(self) -> bool:
-        """Whether a check or an audit may pass with this listing. The guard of a change asks for `complete`."""
+        """Return whether a check or an audit may pass with this listing. The guard of a change asks for `complete`."""
         return self.complete or (self.unlisted is not None and not self.missing)
 
     @property
     def has_failed(self) -> bool:
-        """Whether hsmctl has tried in vain to list the keys of a user who is not accepted."""
+        """Return whether hsmctl has tried in vain to list the keys of a user who is not accepted."""
         return any(other.has_failed and not other.accepted for other in self.unlisted or ())
 
     @property
     def keys(self) -> str:
-        """The keys that are covered: `all 412 keys of 3 crypto users`, `380 of 412 keys` or `380 keys of billing`."""
+        """Say which keys are covered: `all 412 keys of 3 crypto users`, `380 of 412 keys`, `380 keys of billing`."""
         owners = ""
         if len(self.listed_by) > 1:
             owners = f" of {len(self.listed_by)} crypto users"
@@ -132,7 +132,7 @@ class KeyScope:
         return counted(self.listed_keys, "key") + owners
 
     def others(self, fate: str = "not listed") -> str:
-        """A sentence about the keys that are left out, which were `fate`; empty if there are none."""
+        """Return a sentence about the keys that are left out, which were `fate`; empty if there are none."""
         if self.complete:
             return ""
         owners = _names(self.unlisted_users, "or") or "other crypto users"
@@ -148,28 +148,28 @@ class KeyScope:
 
     @property
     def line(self) -> str:
-        """The one line that says what a result covers."""
+        """Return the one line that says what a result covers."""
         return f"Covers {self.keys}. {self.others()}".rstrip()
 
     @property
     def failures(self) -> tuple[str, ...]:
-        """A line for each user whose keys hsmctl has tried to list."""
+        """Return a line for each user whose keys hsmctl has tried to list."""
         return tuple(f"{other.user}: {other.why}" for other in self.unlisted or () if other.has_failed)
 
     @property
     def line_with_failures(self) -> str:
-        """What a result covers and which logins have failed, without a final period."""
+        """Return what a result covers and which logins have failed, without a final period."""
         return "; ".join((self.line.removesuffix("."), *self.failures))
 
     @property
     def fix(self) -> str:
-        """The next step to cover the `missing` keys; a failure comes before a password that is not stored."""
+        """Return the next step to cover the `missing` keys; a failure comes before a password that is not stored."""
         failures_first = sorted(self.missing, key=lambda other: not other.has_failed)
         return next((other.fix for other in failures_first if other.fix), "")
 
 
 def _names(users: Sequence[str], conjunction: str) -> str:
-    """`ann, bob or cy`; of many users only the first are named."""
+    """Join names as in `ann, bob or cy`; of many users only the first are named."""
     names = [printable(user) for user in users]
     if len(names) > _MOST_NAMED:
         names[_MOST_NAMED - 1 :] = [f"{len(names) - _MOST_NAMED + 1:,} more users"]

@@ -164,7 +164,7 @@ def _remaining(evidence: ClusterEvidence, leaving: Collection[str]) -> set[str]:
 def copies_at_risk(
     problems: Sequence[OpenProblem], report: CoverageReport, leaving: Collection[str], began: datetime
 ) -> Iterator[CopyAtRisk]:
-    """These problems by name; unless all users were listed, also counts in which every remaining HSM lacks one."""
+    """Yield what a removal may lose: these problems and, unless all users were listed, what counts suggest."""
     for problem in problems:
         finding = problem.finding
         if finding.key and _is_new_and_gone(finding, report.evidence):
@@ -269,7 +269,7 @@ def why_incomplete(report: CoverageReport) -> str:
 
 
 def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -> Precondition:
-    """No key or user is known to be only on the HSMs that are removed."""
+    """Check that no key or user is known to be only on the HSMs that are removed."""
     names = tuple(sorted(set(map(_stored_name, risks.copies))))
     kinds = sorted({"user" if copy.is_user else "key" for copy in risks.copies}) or ["key"]
     base = Precondition(

@@ -45,7 +45,7 @@ _ONE_IS_ENOUGH = "An HSM was added for this already, and that did not repair it.
 
 
 def with_next_steps(findings: Sequence[CoverageFinding], situation: Situation) -> tuple[CoverageFinding, ...]:
-    """The findings with their steps: done ones, the one that is due or the sides of a choice, and later ones."""
+    """Return the findings with their steps: done ones, the one that is due or the sides of a choice, and later ones."""
     by_kind: dict[object, Steps] = {}
     advised = []
     for number, finding in enumerate(findings):
@@ -66,7 +66,7 @@ def with_next_steps(findings: Sequence[CoverageFinding], situation: Situation) -
 
 
 def with_resumption(steps: Steps, situation: Situation) -> Steps:
-    """The steps with an interrupted operation before a change of HSMs that is due, which would be refused beside it."""
+    """Put the resumption of an interrupted operation before a due change of HSMs, which it would block."""
     blocked = next((step for step in steps if _CHANGES_OF_HSMS.intersection(_due_verbs((step,)))), None)
     if blocked is None or not situation.interrupted:
         return steps
@@ -89,7 +89,7 @@ def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
         return (moving_hsm_step(hsm, situation),)
     if finding.cause == COPYING:
         made_at = finding.made_after or finding.since or situation.now
-        return _in_order(_check_at(made_at + SETTLED, situation, _COPIES))
+        return _mark_due(_check_at(made_at + SETTLED, situation, _COPIES))
     is_cut_off = finding.kind is EvidenceKind.CONNECTION and finding.source is not EvidenceLevel.CONTROL
     if is_cut_off and not finding.listed_by and situation.failed_hsms and len(situation.remaining(())) < 2:
         return changing_cluster_steps(situation)
@@ -110,11 +110,11 @@ def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
     if not own_steps and finding.repair:
         fix = Fix.of_hint(finding.repair)
         own_steps = (NextStep(StepAction.REPAIR, "", fix.says, fix.command),)
-    return _in_order(*own_steps or (_check_at(situation.now + SETTLED, situation),))
+    return _mark_due(*own_steps or (_check_at(situation.now + SETTLED, situation),))
 
 
-def _in_order(*steps: NextStep) -> Steps:
-    """The first open step is due. If it is a repair, so are the other repairs: the operator knows the right value."""
+def _mark_due(*steps: NextStep) -> Steps:
+    """Mark the first open step as due; if it is a repair, all repairs, since the operator knows the right value."""
     first = next(step for step in steps if not step.done)
     is_choice = first.action is StepAction.REPAIR
     return tuple(replace(step, due=step is first or (is_choice and step.action is first.action)) for step in steps)
@@ -125,10 +125,10 @@ def _were_keys_listed_since(gap: CoverageFinding, situation: Situation) -> bool:
 
 
 def _differing_key_steps(finding: CoverageFinding, situation: Situation) -> Steps:
-    """For a key that hsmctl does not repair, because that would change the key itself."""
+    """Return the steps for a key that hsmctl does not repair, because that would change the key itself."""
     if finding.severity is EvidenceSeverity.ATTRIBUTES and finding.hsms and not finding.clues:
-        return _in_order(_check(situation, "Find out which attribute differs", {"--via": "login"}))
-    return _in_order(
+        return _mark_due(_check(situation, "Find out which attribute differs", {"--via": "login"}))
+    return _mark_due(
         _hold(finding, situation),
         _support(situation, "hsmctl cannot tell which HSM is right."),
         _check(situation, "Check again", {"--deep": finding.cause == FAILED_PROOF}),
@@ -156,41 +156,41 @@ class _MissingKey:
         self._joined_ids = present_ids - self._first_ids
 
     def steps(self) -> Steps:
-        """The steps as they stand now."""
+        """Return the steps as they stand now."""
         situation = self._situation
         hold = _hold(self._finding, situation)
         wait = self._wait()
         if changing := changing_cluster_steps(situation):
             leaving_ids = {hsm.hsm_id for hsm in situation.cluster.hsms if hsm.state is HsmState.DELETE_IN_PROGRESS}
             is_too_late = bool(leaving_ids.intersection(self._faulty))
-            return _in_order(replace(hold, done=hold.done or is_too_late), *changing)
+            return _mark_due(replace(hold, done=hold.done or is_too_late), *changing)
         verify = _read_each_hsm(situation, "Check that the new HSM has the key")
         if not self._is_listed:
             verify = _check(situation, "After 15 minutes, check that the new HSM is not behind")
         if self._joined_ids.intersection(self._faulty):
             if self._is_listed and not self._obstacle():
-                return _in_order(hold, wait, verify)
+                return _mark_due(hold, wait, verify)
             why = "The new HSM lacks the key too, and is billed until you remove it."
-            return _in_order(hold, wait, _support(situation, why))
+            return _mark_due(hold, wait, _support(situation, why))
         if not self._faulty:
-            return self._unlocated(hold, wait)
+            return self._locating_steps(hold, wait)
         add = _add(situation, self._faulty, "AWS does not prescribe this.")
         removal = _removal(situation, self._faulty, "it lacks a key")
         if self._has_replacement():
             return self._after_purchase(hold, (wait, replace(add, done=True)), verify, removal)
         if len(self._purchases) >= max(1, len(self._first_ids - {hsm.hsm_id for hsm in self._remaining})):
-            return _in_order(hold, wait, _support(situation, _ONE_IS_ENOUGH))
+            return _mark_due(hold, wait, _support(situation, _ONE_IS_ENOUGH))
         if situation.copies_at_risk(self._faulty):
-            return self._unlocated(hold, wait)
+            return self._locating_steps(hold, wait)
         return _with_choice(
             hold, wait, _support(situation), add, verify, *(replace(step, done=False) for step in removal)
         )
 
-    def _unlocated(self, hold: NextStep, wait: NextStep) -> Steps:
-        """Nothing is bought while the removal of the faulty HSM would be refused."""
+    def _locating_steps(self, hold: NextStep, wait: NextStep) -> Steps:
+        """Return the steps while the faulty HSM is unknown. They buy no HSM, since the removal would be refused."""
         situation = self._situation
         if obstacle := self._obstacle():
-            return _in_order(hold, wait, _support(situation, obstacle))
+            return _mark_due(hold, wait, _support(situation, obstacle))
         read = _read_each_hsm(situation, "Read each HSM")
         read = replace(read, says="The one that lacks the key can then be replaced.")
         return _with_choice(hold, wait, _support(situation), read)
@@ -199,13 +199,13 @@ class _MissingKey:
         situation = self._situation
         counted_at = max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
         if self._is_shown(counted_at) and not situation.copies_at_risk(self._faulty):
-            return _in_order(replace(hold, done=True), *earlier, replace(verify, done=True), *removal)
+            return _mark_due(replace(hold, done=True), *earlier, replace(verify, done=True), *removal)
         obstacle = self._obstacle()
         if (situation.reading_failure or not self._is_listed) and self._seen_at() < counted_at:
             verify = _check_at(counted_at, situation, "The counts can then show whether the new HSM has the key.")
         elif obstacle or not self._is_listed:
-            return _in_order(hold, *earlier, _support(situation, obstacle or _ONE_IS_ENOUGH))
-        return _in_order(hold, *earlier, verify, *(replace(step, done=False) for step in removal))
+            return _mark_due(hold, *earlier, _support(situation, obstacle or _ONE_IS_ENOUGH))
+        return _mark_due(hold, *earlier, verify, *(replace(step, done=False) for step in removal))
 
     def _wait(self) -> NextStep:
         copied_at = self._since + SETTLED
@@ -232,7 +232,7 @@ class _MissingKey:
         return bool(self._joined_ids) and (has_old_size or self._situation.has_spare(self._faulty))
 
     def _is_shown(self, counted_at: datetime) -> bool:
-        """Whether every HSM that would remain has the key."""
+        """Return whether every HSM that would remain has the key."""
         situation = self._situation
         if not self._is_listed:
             return situation.now >= counted_at and all(situation.key_counts.get(hsm.hsm_id) for hsm in self._remaining)
@@ -241,7 +241,7 @@ class _MissingKey:
         )
 
     def _obstacle(self) -> str:
-        """Why another reading of each HSM would not help; empty if it may."""
+        """Return why another reading of each HSM would not help; empty if it may."""
         situation = self._situation
         if situation.reading_failure:
             return f"Neither the counts nor a reading of each HSM can show the key ({situation.reading_failure})."
@@ -252,11 +252,11 @@ class _MissingKey:
 
 def _with_choice(hold: NextStep, wait: NextStep, support: NextStep, other_side: NextStep, *later: NextStep) -> Steps:
     due = hold.done and wait.done
-    return *_in_order(hold, wait, support), replace(other_side, due=due), *later
+    return *_mark_due(hold, wait, support), replace(other_side, due=due), *later
 
 
 def changing_cluster_steps(situation: Situation) -> Steps:
-    """The open steps of an HSM that comes, goes or has failed; until they are done, no other HSM is replaced."""
+    """Return the open steps of an HSM that comes, goes or has failed; until they are done, no other HSM is replaced."""
     for hsm in situation.cluster.hsms:
         if not hsm.state.settled:
             return (moving_hsm_step(hsm, situation),)
@@ -266,7 +266,7 @@ def changing_cluster_steps(situation: Situation) -> Steps:
 
 
 def unconnected_step(host: str, probe: str, situation: Situation) -> NextStep:
-    """The step for a host that has the addresses of HSMs and does not connect to them."""
+    """Return the step for a host that has the addresses of HSMs and does not connect to them."""
     recent = [past for past in past_probes(situation.observations) if situation.now - past.at <= SETTLED]
     reached_ids = {past.hsm_id for past in recent if past.client == host and past.verdict is NetVerdict.REACHABLE}
     if not reached_ids.issuperset(hsm.hsm_id for hsm in situation.cluster.active_hsms):
@@ -307,7 +307,7 @@ def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
 
 
 def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:
-    """The step for an HSM that is being created or deleted."""
+    """Return the step for an HSM that is being created or deleted."""
     order_times = [purchase.began for purchase in situation.actions.purchases if purchase.hsm_id == hsm.hsm_id]
     if hsm.state is HsmState.CREATE_IN_PROGRESS and any(situation.now - at >= _LONGEST_CREATION for at in order_times):
         says = f"{hsm.hsm_id} was ordered more than an hour ago, and is still being created."
@@ -317,7 +317,7 @@ def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:
 
 
 def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
-    """The steps for an HSM that is degraded or unhealthy.
+    """Return the steps for an HSM that is degraded or unhealthy.
 
     `hsm replace` would be refused: it checks the keys first, and they cannot be listed without two working HSMs.
     """
@@ -326,9 +326,9 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
         return (moving_hsm_step(moving, situation),)
     if hsm.creation_failed:
         if situation.hold:
-            return _in_order(_support(situation, f"{hsm.hsm_id} could not be created, and the hold keeps it there."))
+            return _mark_due(_support(situation, f"{hsm.hsm_id} could not be created, and the hold keeps it there."))
         remove = Command("hsm remove", hsm.hsm_id, cluster=situation.cluster.cluster_id)
-        return _in_order(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", remove))
+        return _mark_due(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", remove))
     add = _add(situation, leaving, "AWS may also replace it by itself.")
     remaining = situation.remaining(leaving)
     remaining_ids = {other.hsm_id for other in remaining}
@@ -336,30 +336,30 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     is_replaced = len(remaining) >= 2 and bool(bought_ids & remaining_ids)
     add = replace(add, done=is_replaced or situation.has_spare(leaving))
     if bought_ids and not add.done:
-        return _in_order(_support(situation, _ONE_IS_ENOUGH))
+        return _mark_due(_support(situation, _ONE_IS_ENOUGH))
     is_checked = add.done and situation.were_checked(remaining)
     check = replace(_check(situation, "Check the keys of the other HSMs"), done=is_checked)
     keys_at_risk = [risk for risk in situation.copies_at_risk(leaving) if risk.finding.subject.topic is Topic.KEYS]
     if keys_at_risk or situation.counts_most_keys(leaving):
         why = f"{hsm.hsm_id} may hold the last copy of a key, so do not remove it."
-        return _in_order(add, check, _support(situation, why))
+        return _mark_due(add, check, _support(situation, why))
     release, *removal = _removal(situation, leaving, "it has failed")
-    return _in_order(add, check, *([release] if situation.hold else []), *removal)
+    return _mark_due(add, check, *([release] if situation.hold else []), *removal)
 
 
 def replacements(failed: Hsm, situation: Situation) -> set[str]:
-    """The ids of the HSMs that were ordered for one that had failed."""
+    """Return the ids of the HSMs that were ordered for one that had failed."""
     return {purchase.hsm_id for purchase in situation.actions.purchases if _replaces(purchase, failed, situation)}
 
 
 def _replaces(purchase: Purchase, failed: Hsm, situation: Situation) -> bool:
-    """Whether an HSM was ordered beside one that had failed, or is itself a replacement that failed at once."""
+    """Return whether an HSM was ordered beside one that had failed, or is itself a replacement that failed at once."""
     is_recent = situation.now - purchase.began <= RECENT
     return purchase.despite_failure and is_recent and failed.hsm_id in (purchase.hsm_id, *purchase.beside)
 
 
 def hold_step(situation: Situation, key_steps: Sequence[Steps]) -> NextStep:
-    """The step for a hold; `key_steps` are those of each problem with keys."""
+    """Return the step for a hold; `key_steps` are those of each problem with keys."""
     for steps in key_steps:
         if "sync hold release" in _due_verbs(steps):
             return next(step for step in steps if step.due)
@@ -432,7 +432,7 @@ def _add(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep
 
 
 def addition_title(zones: Sequence[str]) -> str:
-    """The title of the step that adds an HSM in each of these AZs."""
+    """Return the title of the step that adds an HSM in each of these AZs."""
     if len(zones) > 1:
         return f"Add {counted(len(zones), 'HSM')}"
     if zones:

@@ -63,38 +63,38 @@ class Repair:
 
     @property
     def title(self) -> str:
-        """The title of the list; empty unless it replaces an HSM."""
+        """Return the title of the list; empty unless it replaces an HSM."""
         return f"Repair of {self.subject}" if self.subject else ""
 
     @property
     def progress(self) -> str:
-        """`step 4 of 8`; empty if there is only one."""
+        """Return a text such as `step 4 of 8`, or nothing if there is only one step."""
         if len(self.rows) > 1:
             return f"step {self.current + 1} of {len(self.rows)}"
         return ""
 
     @property
     def is_of_keys(self) -> bool:
-        """Whether it has the rows for a missing key, and not those for a failed HSM."""
+        """Return whether it has the rows for a missing key, and not those for a failed HSM."""
         return bool(self.subject) and self.subject not in self.faulty_ids
 
     @property
     def awaits_last_check(self) -> bool:
-        """Whether the HSM is replaced, and only the check of the result is left."""
+        """Return whether the HSM is replaced, and only the check of the result is left."""
         return bool(self.title) and self.current == _CHECK
 
     def is_hsm_removed(self, situation: Situation) -> bool:
-        """Whether the faulty HSMs are known, and no longer in the cluster."""
+        """Return whether the faulty HSMs are known, and no longer in the cluster."""
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms if hsm.state is not HsmState.DELETED}
         return bool(self.faulty_ids) and present_ids.isdisjoint(self.faulty_ids)
 
     def is_done_by(self, *verbs: str) -> bool:
-        """Whether the command of the step that is due begins with one of these."""
+        """Return whether the command of the step that is due begins with one of these."""
         return _verb(self.due).startswith(verbs)
 
 
 class FinishedRepair(NamedTuple):
-    """The rows of a repair whose problem is solved, and the sentence that ends it."""
+    """Holds the rows of a repair whose problem is solved, and the sentence that ends it."""
 
     title: str
     rows: tuple[RepairRow, ...]
@@ -132,7 +132,7 @@ def awaiting_release(repair: Repair, finished: FinishedRepair, release: NextStep
 
 
 def listed_steps(steps: Sequence[NextStep]) -> Repair | None:
-    """Any steps, a row each; of a choice, only the side that is offered. None if no step is due."""
+    """List steps one to a row, and of a choice only the side that is offered. Return None if no step is due."""
     due = due_step(steps)
     if due is None:
         return None
@@ -143,7 +143,7 @@ def listed_steps(steps: Sequence[NextStep]) -> Repair | None:
 
 
 def repair_of_finding(finding: CoverageFinding, situation: Situation) -> Repair | None:
-    """The repair of a finding that has its steps."""
+    """Return the repair of a finding that has its steps."""
     repair = listed_steps(finding.steps)
     if repair is None:
         return None
@@ -158,7 +158,7 @@ def repair_of_finding(finding: CoverageFinding, situation: Situation) -> Repair 
 
 
 def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> Repair | None:
-    """The repair of an HSM that has failed, or that is being deleted after it was replaced."""
+    """Return the repair of an HSM that has failed, or that is being deleted after it was replaced."""
     repair = listed_steps(steps)
     bought_ids = replacements(hsm, situation)
     is_leaving = hsm.state is HsmState.DELETE_IN_PROGRESS and bool(bought_ids)
@@ -208,7 +208,7 @@ class _MissingKeyRows:
         self._faulty_ids = tuple(hsm_id for hsm_id in named_ids if hsm_id in first_ids) or self._removed_ids
 
     def repair(self) -> Repair:
-        """The list; only the plain steps if the keys must be checked before anything else can be said."""
+        """Return the list; only the plain steps if the keys must be checked before anything else can be said."""
         steps = self._steps
         is_replaced = bool(self._joined and self._removed_ids) and not self._finding.hsms
         if not is_replaced and self._finding.steps[0].action is not StepAction.HOLD:
@@ -274,18 +274,18 @@ class _MissingKeyRows:
         ]
 
     def _has_waited(self) -> bool:
-        """Whether the 15 minutes have passed, and a check after them is no longer awaited."""
+        """Return whether the 15 minutes have passed, and a check after them is no longer awaited."""
         steps = self._finding.steps
         is_awaited = len(steps) > 1 and _verb(steps[1]) == "sync check" and not steps[1].done
         return self._situation.now >= self._since + SETTLED and not is_awaited
 
     def _is_located(self) -> bool:
-        """Whether the HSM is known well enough to be replaced."""
+        """Return whether the HSM is known well enough to be replaced."""
         is_replaceable = any(_verb(step) == "hsm add" for step in self._finding.steps)
         return bool(self._faulty_ids) and (is_replaceable or bool(self._joined))
 
     def _was_verified(self, current: int) -> bool:
-        """A removal is advised only once the key is shown, but an HSM can also go without that advice."""
+        """Return whether the key was seen on the other HSMs before the removal, which may have come unadvised."""
         was_advised = current != _CHECK and not self._steps.is_done_by("hsm wait")
         return was_advised or self._situation.were_checked(self._joined)
 
@@ -295,7 +295,7 @@ def _is_adding(situation: Situation) -> bool:
 
 
 def _row_verb(due: NextStep, steps: Sequence[NextStep]) -> str:
-    """The verb that says whose turn it is: a resumption belongs to the row of the step that it blocks."""
+    """Return the verb that says whose turn it is: a resumption belongs to the row of the step that it blocks."""
     if _verb(due) == "operation resume":
         return _verb(steps[steps.index(due) + 1])
     return _verb(due)

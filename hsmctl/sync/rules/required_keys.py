@@ -51,13 +51,13 @@ class RequiredUsers:
 
 
 def user_failures(listing: ClusterKeyListing) -> list[str]:
-    """Why crypto users have failed to list their keys, apart from those who are accepted."""
+    """Return why crypto users have failed to list their keys, apart from those who are accepted."""
     errors = listing.unaccepted_errors
     return [f"the keys of {user} were not read ({errors[user]})" for user in sorted(errors)]
 
 
 def unaccepted(users: Collection[str], accepted: Collection[str]) -> list[str]:
-    """Those of the users whose keys must be listed."""
+    """Return the users whose keys must be listed."""
     return sorted(user for user in users if user not in accepted)
 
 
@@ -68,13 +68,13 @@ def why_unaccepted(users: Sequence[str]) -> str:
 
 
 def accept_command(users: Sequence[str], section: ClusterSection | None) -> Command:
-    """The command that accepts a comparison by count for these users, and leaves other clusters as they are."""
+    """Return the command that accepts a comparison by count for these users, and leaves other clusters as they are."""
     values = {"count_only_users": ",".join(users)}
     return section.command(values, add=True) if section else config_set(values, add=True)
 
 
 def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFinding | None:
-    """Why a listing of this cluster's keys is not enough; None if it is."""
+    """Return why a listing of this cluster's keys is not enough; None if it is."""
     listed_by = scope.listed_by if scope else ()
     if named_users := unaccepted(required.named, listed_by):
         return _gap(f"The keys of {user_names(named_users)} were not listed")

@@ -63,7 +63,7 @@ def evidence_result(
     requirements: Requirements,
     required: RequiredUsers,
 ) -> EvidenceResult:
-    """The result of a cluster's evidence under these requirements."""
+    """Return the result of a cluster's evidence under these requirements."""
     code = report.exit_code
     if report.parking:  # it has no keys to list
         requirements = Requirements()
@@ -95,7 +95,7 @@ def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUs
     gaps = tuple(filter(None, findings))
     if code is not ExitCode.OK or not gaps:
         return replace(result, exit_code=code)
-    return replace(_failed(result, [gap.says for gap in gaps], ExitCode.PARTIAL), gaps=gaps)
+    return replace(_add_failure(result, [gap.says for gap in gaps], ExitCode.PARTIAL), gaps=gaps)
 
 
 def with_requirements(result: ComparisonResult, requirements: Requirements) -> ComparisonResult:
@@ -110,13 +110,13 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
         result = replace(result, scarce=scarce(report, requirements.copies, clusters))
         if result.scarce:
             says = f"{counted(len(result.scarce), 'key')} with fewer than {requirements.copies} copies"
-            result = _failed(result, [says], missing_code)
+            result = _add_failure(result, [says], missing_code)
         elif clusters and result.exit_code is ExitCode.OK:
             result = replace(result, says=f"No key has fewer than {requirements.copies} copies. {result.says}")
     lacks_proof = requirements.proved and report.unproven > 0
     lacks_scope = requirements.full_scope and not report.scope.full
     if lacks_proof or lacks_scope:
-        return _failed(result, [], ExitCode.PARTIAL)
+        return _add_failure(result, [], ExitCode.PARTIAL)
     return result
 
 
@@ -130,10 +130,10 @@ def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: E
     result = replace(result, baseline=changes)
     if changes.unread_users:
         says = f"The keys of {user_names(changes.unread_users)} were not compared with the baseline"
-        result = _failed(result, [says], ExitCode.PARTIAL)
+        result = _add_failure(result, [says], ExitCode.PARTIAL)
     if not changes.kept:
         says = f"{len(changes.gone):,} missing and {len(changes.changed):,} changed since the baseline"
-        result = _failed(result, [says], missing_code)
+        result = _add_failure(result, [says], missing_code)
     if changes.uncovered_users:
         result = replace(
             result, says=f"{result.says}. The baseline has no keys of {user_names(changes.uncovered_users)}"
@@ -141,7 +141,7 @@ def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: E
     return result
 
 
-def _failed(result: ComparisonResult, sentences: Sequence[str], code: ExitCode) -> ComparisonResult:
+def _add_failure(result: ComparisonResult, sentences: Sequence[str], code: ExitCode) -> ComparisonResult:
     """The result after the sentences about a requirement, with this exit code unless its own is worse."""
     if result.exit_code not in (ExitCode.OK, ExitCode.PARTIAL):
         code = result.exit_code

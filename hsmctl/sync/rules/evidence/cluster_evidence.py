@@ -362,7 +362,7 @@ class ClusterEvidence:
 
     @property
     def key_scope(self) -> KeyScope | None:
-        """Whose keys were listed, and whose were not; None if no crypto user listed any."""
+        """Return whose keys were listed, and whose were not; None if no crypto user listed any."""
         if self.keys is None:
             return None
         counts = self.counts.get(KEY_METRIC, {})
@@ -375,12 +375,12 @@ class ClusterEvidence:
 
     @property
     def known_keys(self) -> tuple[ReportedKey, ...]:
-        """The keys that were listed, and those that have kept a listing from being made."""
+        """Return the keys that were listed, and those that have kept a listing from being made."""
         return (*(self.keys or ()), *self.unavailable_keys)
 
     @property
     def missing_keys(self) -> tuple[ReportedKey, ...]:
-        """The token keys that are not on every connected HSM."""
+        """Return the token keys that are not on every connected HSM."""
         return tuple(key for key in self.known_keys if key.token and key.coverage not in (FULL, SESSION, UNKNOWN))
 
     def is_new(self, key: ReportedKey) -> bool:

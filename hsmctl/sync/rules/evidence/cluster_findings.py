@@ -113,7 +113,7 @@ def _hint_steps(hint: str) -> tuple[NextStep, ...]:
 
 
 def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """Levels of evidence that failed, and HSMs that the client host does not see."""
+    """Report the levels of evidence that failed, and the HSMs that the client host does not see."""
     kind = EvidenceKind.CONNECTION
     connected = evidence.connected
     active = len(evidence.active)

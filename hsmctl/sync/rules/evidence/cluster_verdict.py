@@ -104,7 +104,7 @@ class CoverageReport:
 
     @property
     def headline(self) -> str:
-        """The result in one sentence: the worst problem, or what agrees."""
+        """Return the result in one sentence: the worst problem, or what agrees."""
         if problems := self.problems:
             sentence = problems[0].sentence
             if len(problems) > 1:
@@ -154,7 +154,7 @@ class CoverageReport:
 
     @property
     def _other_keys(self) -> str:
-        """The sentence about the keys that were not listed."""
+        """Return the sentence about the keys that were not listed."""
         scope = self.evidence.key_scope
         if scope is None:
             return ""
@@ -169,7 +169,7 @@ class CoverageReport:
     @property
     def compared(self) -> tuple[ComparedItem, ...]:
         """What agrees and what was not seen; the findings are the rest."""
-        return tuple(_compared(self.evidence, self.problems))
+        return tuple(_compared_items(self.evidence, self.problems))
 
     @property
     def hsms(self) -> tuple[HsmCounts, ...]:
@@ -196,7 +196,7 @@ class CoverageReport:
         )
 
 
-def _compared(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) -> Iterator[ComparedItem]:
+def _compared_items(evidence: ClusterEvidence, problems: Sequence[CoverageFinding]) -> Iterator[ComparedItem]:
     everywhere = "on every connected HSM"
     if evidence.reaches_all:
         everywhere = "on every HSM"
@@ -252,7 +252,7 @@ def judge_parked(cluster_id: str, parking: Parking, now: datetime) -> CoverageRe
 
 
 def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
-    """How much could be seen, in one line, and whether that was everything."""
+    """Return how much could be seen, in one line, and whether that was everything."""
     parts = [counted(len(evidence.active), "ACTIVE HSM")]
     if evidence.connected is not None:
         parts.append(f"{evidence.host} is connected to {evidence.connected}")

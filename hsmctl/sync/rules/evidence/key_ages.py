@@ -32,7 +32,7 @@ _LISTINGS = 13
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredKeyDigests:
-    """The token keys that one check listed on all HSMs, each by its digest."""
+    """Stores the token keys that one check listed on all HSMs, each by its digest."""
 
     at: datetime
     """When the check began."""
@@ -57,7 +57,7 @@ class StoredKeyDigests:
 
     @classmethod
     def from_details(cls, details: object) -> StoredKeyDigests | None:
-        """The listing that was stored; None if the details are no listing."""
+        """Return the listing that was stored; None if the details are no listing."""
         match details:
             case {"at": str(at), "users": [*users], "hsms": [*hsms], "complete": str(complete), "others": dict(others)}:
                 return cls(
@@ -71,7 +71,7 @@ class StoredKeyDigests:
 
 
 def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests | None:
-    """What a check has listed; None if it can have missed keys of its users."""
+    """Return what a check has listed; None if it can have missed keys of its users."""
     if evidence.keys is None or EvidenceLevel.HOST in evidence.failures:
         return None
     if (evidence.connected or 0) < len(evidence.active) + len(evidence.degraded):
@@ -94,7 +94,7 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
 
 
 def listing_details(evidence: ClusterEvidence, began: datetime, now: datetime) -> dict[str, object]:
-    """What the next check needs of this one to tell how old a key is, and for how long it has been missing."""
+    """Return what the next check needs of this one to tell how old a key is, and for how long it has been missing."""
     if evidence.keys is None:
         return {}
     times = evidence.listed_at
@@ -117,7 +117,7 @@ def listed_at(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]
 def key_ages(
     evidence: ClusterEvidence, memory: Memory, logs: Mapping[str, Sequence[AuditEntry]]
 ) -> Mapping[str, KeyAge]:
-    """The age of each key that is not on every HSM, by reference. A log need not be whole to show a creation."""
+    """Return the age of each key that is not on every HSM, by reference. A log need not be whole to show a creation."""
     earlier = StoredKeyDigests.from_details(_last_details(memory, _INVENTORY, evidence))
     ages = {key.reference: _by_listing(key, evidence, earlier) for key in evidence.missing_keys}
     made_after = {reference: age.made_after for reference, age in ages.items() if age.made_after}
@@ -144,7 +144,7 @@ def _has_lasted(finding: Finding, now: datetime | None) -> bool:
 
 
 def _last_details(memory: Memory, name: str, evidence: ClusterEvidence) -> object:
-    """Those of the newest listing, if possible by the same users: a colleague may check as others."""
+    """Return the details of the newest listing, if possible by the same users: a colleague may check as others."""
     looks = [look for look in reversed(memory.observations) if name in look.details]
     subjects = set(map(keys_of, evidence.as_users))
     by_same_users = [look for look in looks if subjects <= look.scope.subjects]

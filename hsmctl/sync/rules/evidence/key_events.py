@@ -49,17 +49,17 @@ def logged_keys(
         events = events_by_handle.get(handle_of(key), ())
         if earliest := made_after.get(key.reference):
             events = [(hsm_id, entry) for hsm_id, entry in events if entry.at >= earliest - CLOCK_DIFFERENCE]
-        logged[key.reference] = _replayed(events)
+        logged[key.reference] = _replay_events(events)
     return logged
 
 
 def has_key_changes(logs: Mapping[str, Sequence[AuditEntry]]) -> bool:
-    """Whether a key was created, copied or deleted."""
+    """Return whether a key was created, copied or deleted."""
     return bool(_events(logs))
 
 
 def has_unlisted_key(logs: Mapping[str, Sequence[AuditEntry]], keys: Sequence[ReportedKey], before: datetime) -> bool:
-    """Whether a key that was made before this time still exists, and is none of these. Logs name no key's owner."""
+    """Return whether a key from before this time still exists, and is none of these. Logs name no key's owner."""
     handles: set[int] = set()
     entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.code == SUCCESS]
     for _, entry in sorted(entries, key=_in_time_order):
@@ -94,7 +94,7 @@ def _in_time_order(event: tuple[str, AuditEntry]) -> tuple[datetime, int]:
     return entry.at, entry.sequence
 
 
-def _replayed(events: _Events) -> LoggedKey:
+def _replay_events(events: _Events) -> LoggedKey:
     created = None
     last_entries = dict[str, AuditEntry]()
     failed = set[str]()

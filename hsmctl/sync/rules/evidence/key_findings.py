@@ -39,7 +39,7 @@ _KEEP = "Do not delete or recreate the key. A new key has a different value."
 
 
 def key_findings(evidence: ClusterEvidence, locator: KeyLocator) -> Iterator[CoverageFinding]:
-    """The findings about keys. The halves of a key pair that have the same problem are one finding."""
+    """Yield the findings about keys. The halves of a key pair that have the same problem are one finding."""
     missing = {key.reference for key in evidence.missing_keys}
     groups: dict[tuple[str, str], list[tuple[ReportedKey, CoverageFinding]]] = {}
     for key in evidence.known_keys:
@@ -70,7 +70,7 @@ def _pair(first: CoverageFinding, second: CoverageFinding) -> CoverageFinding:
 def _base_finding(
     key: ReportedKey, evidence: ClusterEvidence, says: str, severity: EvidenceSeverity
 ) -> CoverageFinding:
-    """What all findings about a key have in common; `says` completes "Key NAME"."""
+    """Return what all findings about a key have in common; `says` completes "Key NAME"."""
     user = evidence.listed_by.get(key.reference, evidence.as_user)
     name = key.label or key.reference or f"of {user}"
     uses = ", ".join(use for use in _USES if key.attributes.get(use) is True)

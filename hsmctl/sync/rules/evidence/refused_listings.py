@@ -13,7 +13,7 @@ from hsmctl.token.rules.key_availability import NEEDED_HSMS
 
 
 def with_unavailable_keys(evidence: ClusterEvidence, memory: Memory) -> ClusterEvidence:
-    """The evidence with the keys that have caused the refusals. An HSM that comes, goes or fails can cause them too."""
+    """Add the keys that caused the refusals to the evidence. An HSM that comes, goes or fails can cause them too."""
     if (evidence.connected or 0) < NEEDED_HSMS or evidence.moving or evidence.degraded or evidence.unhealthy:
         return evidence
     keys = []
@@ -27,7 +27,7 @@ def with_unavailable_keys(evidence: ClusterEvidence, memory: Memory) -> ClusterE
 
 
 def _causes(user: str, reference: str, memory: Memory) -> list[SeenKey]:
-    """The keys that a reading found on one HSM, unless the refusal names another; a key may have no name at all."""
+    """Return the keys that a reading found on one HSM, unless the refusal names another; a key may have no name."""
     read_keys = []
     named_key = SeenKey(label="", reference=reference)
     for problem in unclosed(memory.observations):

@@ -80,7 +80,7 @@ def _by_identity(inventory: Inventory, repeated: set[Identity]) -> Mapping[Ident
     """The token keys by their identity; an identity that several of them have is added to `repeated`."""
     keys = {key.identity: key for key in inventory.keys if not key.session}
     if len(keys) < len(inventory.keys):
-        repeated.update(_repeated(inventory))
+        repeated.update(_repeated_identities(inventory))
     return keys
 
 
@@ -88,7 +88,7 @@ def _token_keys(inventory: Inventory) -> Iterator[Key]:
     return filterfalse(attrgetter("session"), inventory.keys)
 
 
-def _repeated(inventory: Inventory) -> Iterator[Identity]:
+def _repeated_identities(inventory: Inventory) -> Iterator[Identity]:
     counts = Counter(map(attrgetter("identity"), _token_keys(inventory)))
     return (identity for identity, count in counts.items() if count > 1)
 
@@ -138,7 +138,7 @@ class Report:
     @property
     def exit_code(self) -> ExitCode:
         """The verdict as an exit code; DENIED if every replica refused the login."""
-        if self.verdict is SyncVerdict.UNKNOWN and self.readings and all(map(_refused, self.readings)):
+        if self.verdict is SyncVerdict.UNKNOWN and self.readings and all(map(_was_refused, self.readings)):
             return ExitCode.DENIED
         return self.verdict.exit_code
 
@@ -305,7 +305,7 @@ def only_cluster(replicas: Iterable[Replica]) -> str:
 
 
 def _uncopied_attributes(readings: Sequence[Reading]) -> frozenset[str]:
-    """The attributes that a copy from one replica to another cannot keep. A cluster's own copies keep all."""
+    """Return the attributes that a copy from one replica to another cannot keep. A cluster's own copies keep all."""
     replicas = [reading.replica for reading in readings if isinstance(reading.outcome, Ok)]
     if len({replica.cluster_id or replica.name for replica in replicas}) <= 1:
         return frozenset()
@@ -363,6 +363,6 @@ def _verdict(
     return SyncVerdict.NO_DIFFERENCE_SEEN
 
 
-def _refused(reading: Reading) -> bool:
+def _was_refused(reading: Reading) -> bool:
     """Whether the replica answered and refused access."""
     return isinstance(reading.outcome, Failed) and isinstance(reading.outcome.error, Denied)
