@@ -293,7 +293,7 @@ def _generate_on_curve(
 
 
 def _templates(args: Mapping[str, Any]) -> tuple[Template, Template]:
-    """The templates of the public object, and of the private or secret one."""
+    """Return the templates of the public object, and of the private or secret one."""
     from pkcs11 import Attribute
 
     label = bytes_argument(args, "label")

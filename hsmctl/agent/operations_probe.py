@@ -48,13 +48,13 @@ Try = tuple[str, str, Callable[[], bool]]
 def probe(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:  # noqa: ARG001 - an operation
     """The result of every attempt: `ok`, `wrong`, or the return value's name."""
     with open_session(module, session) as token:
-        return {"tried": [_tried(*attempt) for attempt in _attempts(module, token)]}
+        return {"tried": [_run_attempt(*attempt) for attempt in _attempts(module, token)]}
 
 
 PROBES: Mapping[str, TokenOperation] = {"probe": probe}
 
 
-def _tried(name: str, what: str, attempt: Callable[[], bool]) -> dict[str, str]:
+def _run_attempt(name: str, what: str, attempt: Callable[[], bool]) -> dict[str, str]:
     from pkcs11 import PKCS11Error
 
     try:
@@ -75,7 +75,7 @@ def _attempts(module: Module, token: pkcs11.Session) -> Iterator[Try]:
     yield from _with_ed25519(token)
 
 
-def _made(make: Callable[[], Any]) -> tuple[Any, Callable[[], bool]]:
+def _try_generate(make: Callable[[], Any]) -> tuple[Any, Callable[[], bool]]:
     """Generate a key, and return it with an attempt that reports the outcome."""
     from pkcs11 import PKCS11Error
 
@@ -97,7 +97,7 @@ def _with_aes(module: Module, token: pkcs11.Session) -> Iterator[Try]:
     uses = MechanismFlag.ENCRYPT | MechanismFlag.DECRYPT | MechanismFlag.SIGN | MechanismFlag.VERIFY
     uses |= MechanismFlag.WRAP | MechanismFlag.UNWRAP
     template = {Attribute.EXTRACTABLE: True}
-    key, attempt = _made(lambda: token.generate_key(KeyType.AES, 256, capabilities=uses, template=template))
+    key, attempt = _try_generate(lambda: token.generate_key(KeyType.AES, 256, capabilities=uses, template=template))
     yield "AES_KEY_GEN", "AES-256", attempt
     if key is None:
         return
@@ -114,7 +114,9 @@ def _with_hmac(token: pkcs11.Session) -> Iterator[Try]:
 
     uses = MechanismFlag.SIGN | MechanismFlag.VERIFY
     template = absent_uses(token, KeyType.GENERIC_SECRET)
-    key, attempt = _made(lambda: token.generate_key(KeyType.GENERIC_SECRET, 512, capabilities=uses, template=template))
+    key, attempt = _try_generate(
+        lambda: token.generate_key(KeyType.GENERIC_SECRET, 512, capabilities=uses, template=template)
+    )
     yield "GENERIC_SECRET_KEY_GEN", "512 bits", attempt
     for name in _HMACS if key else ():
         yield name, "512 bits", partial(_signs, key, key, {"name": name})
@@ -123,7 +125,7 @@ def _with_hmac(token: pkcs11.Session) -> Iterator[Try]:
 def _with_rsa(module: Module, token: pkcs11.Session) -> Iterator[Try]:
     from pkcs11 import KeyType
 
-    pair, attempt = _made(lambda: token.generate_keypair(KeyType.RSA, 2048))
+    pair, attempt = _try_generate(lambda: token.generate_keypair(KeyType.RSA, 2048))
     yield "RSA_PKCS_KEY_PAIR_GEN", "RSA-2048", attempt
     if pair is None:
         return
@@ -141,7 +143,7 @@ def _with_curve(token: pkcs11.Session, curve: str) -> Iterator[Try]:
         parameters = token.create_domain_parameters(KeyType.EC, {Attribute.EC_PARAMS: CURVES[curve]}, local=True)
         return parameters.generate_keypair()
 
-    pair, attempt = _made(make)
+    pair, attempt = _try_generate(make)
     yield "EC_KEY_PAIR_GEN", curve, attempt
     if pair is None:
         return

@@ -60,7 +60,7 @@ def challenge(nonce: bytes, name: Name) -> bytes:
 
 
 def ecdsa_input(digest: bytes, ec_params: str | None) -> bytes:
-    """A digest of 32 bytes, hashed again for a stronger curve: in FIPS mode, CloudHSM refuses one that is weaker."""
+    """Return a 32-byte digest to sign, hashed again for a stronger curve, for which FIPS mode would refuse it."""
     stronger_hash = {"06052b81040022": "sha384", "06052b81040023": "sha512"}.get(ec_params or "")  # P-384, P-521
     if stronger_hash:
         return hashlib.new(stronger_hash, digest).digest()
@@ -175,7 +175,7 @@ class _Prover:
         return _no_proof(why)
 
     def _output(self, way: _Way, handle: int, key: Mapping[str, Any]) -> bytes:
-        """The key's output for its challenge."""
+        """Return the key's output for its challenge."""
         given = challenge(self._nonce, _name(key))
         if way.function == "C_WrapKey":
             return self._prove_by_wrapping(way.mechanism, handle, given)
@@ -258,11 +258,11 @@ def _oaep(message: bytes, size: int) -> bytes:
     """Pad the message to `size` bytes (RFC 8017, 7.1.1, SHA-1, no label), with a seed derived from the message."""
     seed = _sha1(message)
     block = _sha1(b"") + bytes(size - len(message) - 42) + b"\1" + message
-    masked = _masked(block, seed)
-    return b"\0" + _masked(seed, masked) + masked
+    masked = _apply_mask(block, seed)
+    return b"\0" + _apply_mask(seed, masked) + masked
 
 
-def _masked(data: bytes, seed: bytes) -> bytes:
+def _apply_mask(data: bytes, seed: bytes) -> bytes:
     """Apply the MGF1 mask."""
     mask = b"".join(_sha1(seed + number.to_bytes(4, "big")) for number in range(len(data) // 20 + 1))
     return bytes(left ^ right for left, right in zip(data, mask))  # noqa: B905 - `strict` is newer than Python 3.9

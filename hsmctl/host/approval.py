@@ -34,7 +34,7 @@ class SigningKey:
     """Hashes data and signs it, for a key whose HSM may demand another hash."""
 
     def sign_document(self, data: bytes) -> bytes:
-        """The detached signature of a report or manifest."""
+        """Return the detached signature of a report or manifest."""
         if self.sign_data:
             return self.sign_data(data)
         return self.sign(hashlib.sha256(data).digest())

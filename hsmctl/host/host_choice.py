@@ -29,7 +29,7 @@ _POSTPONED_SECONDS = 30.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostSearch(Generic[T]):
-    """How one program is started on the hosts of a cluster."""
+    """Says how one program is started on the hosts of a cluster."""
 
     cluster_id: str
     hosts: Sequence[str]
@@ -41,7 +41,7 @@ class HostSearch(Generic[T]):
 
 @dataclass(eq=False)
 class _Attempt(Generic[T]):
-    """How far one host has come."""
+    """Tracks how far the start on one host has come."""
 
     host: str
     began: float
@@ -72,7 +72,7 @@ class _Attempt(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class _Failure:
-    """Why a host was not used."""
+    """Records why a host was not used."""
 
     error: HsmctlError
     serves: bool
@@ -80,7 +80,7 @@ class _Failure:
 
     @property
     def is_refusal(self) -> bool:
-        """Whether another try cannot help, as after a changed host key or a refused SSH login."""
+        """Return whether another try cannot help, as after a changed host key or a refused SSH login."""
         return not self.serves and not isinstance(self.error, Unreachable | Conflict)
 
 
@@ -94,7 +94,7 @@ class HostChoice:
         remember: Callable[[str, str, str], None],
         head_start: float = HEAD_START_SECONDS,
     ) -> None:
-        """`remember` stores for a cluster and a host the sentence that the host is cut off from the HSMs."""
+        """Set up the choice; `remember` stores, for a cluster and a host, that the host is cut off from the HSMs."""
         self._clock = clock
         self._notices = notices
         self._remember = remember

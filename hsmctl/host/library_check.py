@@ -113,7 +113,7 @@ class LibraryCheck:
         return self._note_passed(replica, installation, cluster)
 
     def may_serve(self, replica: Replica) -> bool:
-        """False if the library is known not to be configured for the expected cluster; a login names other faults."""
+        """Return False if the library is known not to be configured for the cluster; a login finds other faults."""
         try:
             self.check(replica, self._clock.monotonic() + _ASK_SECONDS)
         except Unreachable as error:
@@ -194,7 +194,7 @@ class LibraryCheck:
     def _check_configuration(
         self, replica: Replica, installation: _Installation, configuration: ClientConfiguration, deadline: float
     ) -> Cluster | None:
-        """The cluster, if AWS has described it."""
+        """Check which cluster the library is configured for, and return it if AWS has described it."""
         cluster_id = _cluster_id(replica)
         has_entry = any(entry.name == replica.name for entry in self._context.tokens)
         library = f"token {replica.name}" if has_entry else installation.host
@@ -276,7 +276,7 @@ def _usable_configuration(replica: Replica, installation: _Installation) -> Clie
 
 
 def _joined_error(cluster_id: str, errors: Sequence[HsmctlError]) -> HsmctlError:
-    """One error for all hosts, with the fix for the most promising: a host of another cluster comes last."""
+    """Return one error for all hosts, with the fix for the most promising: a host of another cluster comes last."""
     if len(errors) == 1:
         return errors[0]
     ranked = sorted(errors, key=lambda error: (not isinstance(error, NoLibrary), isinstance(error, NotServing)))

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class SkipNotices:
-    """A broken host is named once, and again only after it has worked in between."""
+    """Names a broken host once, and again only after it has worked in between."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

@@ -82,21 +82,21 @@ class AllKeyListings(Service):
     def _with_other_users(self, listing: Listing, deadline: float, *, may_prompt: bool) -> AllKeys:
         """Add what cloudhsm-cli lists. If it cannot be asked, the cluster's other users are unknown."""
         try:
-            reported = self._reported(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
+            reported = self._list_through_cli(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
         except HsmctlError as error:
             counted_keys = self.count(listing).beside(listing.inventory.key_count)
             return replace(visible_keys(listing, counted_keys), reports=_not_reported(error))
         return with_reported_keys(listing, reported)
 
     def _without_token(self, replica: Replica, error: HsmctlError, deadline: float, *, may_prompt: bool) -> AllKeys:
-        """The keys that cloudhsm-cli lists alone; raises the token's `error` if it lists nobody's."""
+        """Return the keys that cloudhsm-cli lists alone; raises the token's `error` if it lists nobody's."""
         reported = ClusterKeyListing()
         with suppress(HsmctlError):
-            reported = self._reported(replica, deadline, may_prompt=may_prompt, has_login=False)
+            reported = self._list_through_cli(replica, deadline, may_prompt=may_prompt, has_login=False)
         if not reported.listed_by:
             raise error
         user = replica.user or self.connection.login_entry(replica).user
-        inventory = Inventory(keys=_joined((), "", reported), taken_at=self.clock.now(), user=user)
+        inventory = Inventory(keys=_join_listings((), "", reported), taken_at=self.clock.now(), user=user)
         return AllKeys(
             replica=replica,
             inventory=inventory,
@@ -105,8 +105,10 @@ class AllKeyListings(Service):
             token_failure=error.why,
         )
 
-    def _reported(self, replica: Replica, deadline: float, *, may_prompt: bool, has_login: bool) -> ClusterKeyListing:
-        """The listing of cloudhsm-cli; the token's own user is first if it `has_login`."""
+    def _list_through_cli(
+        self, replica: Replica, deadline: float, *, may_prompt: bool, has_login: bool
+    ) -> ClusterKeyListing:
+        """Return the listing of cloudhsm-cli; the token's own user is first if it `has_login`."""
         if not self.connection.host_names(replica.cluster_id):
             raise Conflict("no client host", "only cloudhsm-cli lists users, sharing and quorum values", ADD_CLIENT)
         list_keys = partial(
@@ -140,13 +142,13 @@ def visible_keys(listing: Listing, counted_keys: int | None = None) -> AllKeys:
 
 
 def with_reported_keys(listing: Listing, reported: ClusterKeyListing) -> AllKeys:
-    """The keys of a token's own user with their owners, and those that cloudhsm-cli has listed as other users."""
+    """Join the keys of a token's own user with their owners, and with those that cloudhsm-cli lists as others."""
     inventory = listing.inventory
     user = inventory.user.lower()
     reports: Reports | Doubt = reports_of(reported.keys)
     if not reported.listed_by and user in reported.errors:
         reports = _not_reported(reported.errors[user])
-    joined = replace(inventory, keys=_joined(inventory.keys, user, reported))
+    joined = replace(inventory, keys=_join_listings(inventory.keys, user, reported))
     scope = token_scope(
         inventory,
         reported.unlisted,
@@ -157,8 +159,8 @@ def with_reported_keys(listing: Listing, reported: ClusterKeyListing) -> AllKeys
     return AllKeys(replica=listing.replica, inventory=joined, scope=scope, reports=reports)
 
 
-def _joined(own_keys: Sequence[Key], user: str, reported: ClusterKeyListing) -> tuple[Key, ...]:
-    """The objects that `user` has listed on the token with their owners, and the reported keys that it does not see."""
+def _join_listings(own_keys: Sequence[Key], user: str, reported: ClusterKeyListing) -> tuple[Key, ...]:
+    """Give the objects that `user` lists on the token their owners, and add the reported keys that it cannot see."""
     own_identities = {key.identity for key in own_keys}
     seen_reports = []
     other_keys = []

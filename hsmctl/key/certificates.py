@@ -146,7 +146,7 @@ class KeyCertificates(Service):
         self.connection.token_opener.look(replicas, seconds, look)
 
     def public(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
-        """A private key and its public key, PEM.
+        """Return a private key and its public key, PEM.
 
         Raises:
             Conflict: As in `request`.
@@ -159,7 +159,7 @@ class KeyCertificates(Service):
     def of_key(
         self, replicas: Sequence[Replica], name: KeyName, certificates: Sequence[Imported], *, seconds: float
     ) -> tuple[Key, Imported]:
-        """A key, and the one of these certificates that is its own.
+        """Return a key, and the one of these certificates that is its own.
 
         Raises:
             Conflict: No key matches, or every certificate belongs to another key.
@@ -172,7 +172,7 @@ class KeyCertificates(Service):
         return self.connection.token_opener.look(replicas, seconds, look)
 
     def own_certificate(self, token: Token, key: Key, certificates: Sequence[Imported]) -> Imported:
-        """The certificate for a key; after a renewal, the one that has begun and expires last.
+        """Return the certificate for a key; after a renewal, the one that has begun and expires last.
 
         Raises:
             Conflict: Every certificate belongs to another key.
@@ -190,7 +190,7 @@ class KeyCertificates(Service):
         )
 
     def stored_for(self, replica: Replica, token: Token, key: Key, hint: str = "--ca-cert FILE") -> list[Imported]:
-        """The certificates with the id, label or public key of a key.
+        """Return the certificates with the id, label or public key of a key.
 
         Raises:
             Conflict: There is none.
@@ -205,7 +205,7 @@ class KeyCertificates(Service):
         ]
 
     def certificate_of_key(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> str:
-        """The current certificate of a private key on its token, PEM.
+        """Return the current certificate of a private key on its token, PEM.
 
         Raises:
             Conflict: The name matches no private key, or the token has no certificate for it.
@@ -221,7 +221,7 @@ class KeyCertificates(Service):
     def export(
         self, replicas: Sequence[Replica], name: KeyName, encoding: str, *, seconds: float
     ) -> tuple[bytes, tuple[str, ...]]:
-        """The certificate with this name, or the current one of the key with this name, as pem or der; and warnings.
+        """Export this certificate, or the current one of this key, as pem or der, and return it with warnings.
 
         Raises:
             Conflict: The name matches neither, or the key has no certificate.
@@ -243,23 +243,23 @@ class KeyCertificates(Service):
         return self.connection.token_opener.look(replicas, seconds, look)
 
     def held(self, replicas: Sequence[Replica], *, seconds: float) -> tuple[str, tuple[StoredCertificate, ...]]:
-        """The replica that answered, and its certificates."""
+        """Return the replica that answered, and its certificates."""
 
         def look(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
             private_fingerprints = cache(partial(_private_fingerprints, token))
             certificates = token.objects.find({"class": 1})
-            return replica.name, tuple(_stored(token, key, private_fingerprints) for key in certificates)
+            return replica.name, tuple(_read_certificate(token, key, private_fingerprints) for key in certificates)
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
     def _validity(self, certificate: Imported) -> tuple[bool, str]:
-        """Orders certificates: those that have begun before those that have not, and then by their expiry."""
+        """Return the sort key of a certificate: whether it has begun, and then its expiry."""
         facts = certificate_facts(bytes(certificate.template["value"]))
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
 
 
 def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
-    """A warning for each stored certificate of the same key that begins or ends after that of `named`."""
+    """Return a warning for each stored certificate of the same key that begins or ends after that of `named`."""
     public_key = certified_key(der)
     if not public_key:
         return ()
@@ -283,7 +283,7 @@ def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
     return tuple(warnings)
 
 
-def _stored(token: Token, key: Key, private_fingerprints: Callable[[], set[bytes]]) -> StoredCertificate:
+def _read_certificate(token: Token, key: Key, private_fingerprints: Callable[[], set[bytes]]) -> StoredCertificate:
     der = token.objects.values(key).get("value", b"")
     key_id = key.identity.key_id
     try:
@@ -300,14 +300,14 @@ def _stored(token: Token, key: Key, private_fingerprints: Callable[[], set[bytes
 
 
 def _private_fingerprints(token: Token) -> set[bytes]:
-    """The fingerprints of the public keys whose private keys are on the token."""
+    """Return the fingerprints of the public keys whose private keys are on the token."""
     groups = group_pairs(token.inventory().keys)
     pairs = (group for group in groups if group.key.identity.object_class is ObjectClass.PRIVATE)
     return {fingerprint for pair in pairs for fingerprint in public_fingerprints(pair)}
 
 
 def _certificates_of(token: Token, key: Key) -> list[Key]:
-    """The certificates with the id or label of a key; without such, those that have its public key."""
+    """Return the certificates with the id or label of a key; without such, those that have its public key."""
     named = [other for other in named_alike(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE]
     if named:
         return named
@@ -318,6 +318,6 @@ def _certificates_of(token: Token, key: Key) -> list[Key]:
 
 
 def _pair(replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:
-    """A private key and its public key, DER."""
+    """Return a private key and its public key, DER."""
     private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
     return private, public_key_of(token, private)

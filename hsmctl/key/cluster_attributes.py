@@ -102,7 +102,7 @@ class ClusterAttributes(Service):
     def _set_with_approvals(
         self, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value], bundle: str
     ) -> Wait[None]:
-        """Each attribute needs its own token. A token is valid only in its session, which has no time limit."""
+        """Set each attribute with its own quorum token, in one session without a time limit: tokens end with it."""
         login = self.connection.login(replica)
         with (
             self.connection.console.open(replica.cluster_id) as console,

@@ -142,14 +142,14 @@ def only_match(key: Key, reports: Reports) -> ReportedKey | None:
 
 
 def keys_on_some_hsms(keys: Sequence[Key], reports: Reports | Doubt | None) -> set[Key]:
-    """Those of the keys that an HSM lacks, as far as cloudhsm-cli has said so."""
+    """Return the keys that an HSM lacks, as far as cloudhsm-cli has said so."""
     if reports is None or isinstance(reports, Doubt):
         return set()
     return {key for key in keys if any(report.is_on_some_hsms for report in matching(key, reports))}
 
 
 def uneven_key_warnings(keys: Collection[Key], cluster_id: str) -> tuple[str, ...]:
-    """The warning of a list about its `keys_on_some_hsms`."""
+    """Return the warning of a list about its `keys_on_some_hsms`."""
     if not keys:
         return ()
     labels = some(sorted({str(key.identity) for key in keys}))

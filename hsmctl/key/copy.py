@@ -168,7 +168,7 @@ class KeyCopy(Service):
         comparison = self._compare(step, original)
         if comparison.same is not False:
             return _with_proof(results, original, comparison)
-        with self._opened(step, "to") as (target, token):
+        with self._open_token(step, "to") as (target, token):
             what = f"cannot copy {original.identity}"
             raise rejected(
                 token, _find_one(token, original), what, "the copy has another key value", _list_hint(target)
@@ -182,13 +182,13 @@ class KeyCopy(Service):
         """
         key = key_of_inputs(step.inputs)
         for end in ("from", "to"):
-            with self._opened(step, end) as (replica, token):
+            with self._open_token(step, end) as (replica, token):
                 self._transport.delete_leftovers(replica, token)
-        with self._opened(step, "to") as (target, token):
+        with self._open_token(step, "to") as (target, token):
             if not token.objects.find(_search_attributes(key)):
                 return None
             copy = _find_one(token, key)
-        with self._opened(step, "from") as (source, token):
+        with self._open_token(step, "from") as (source, token):
             original = _find_unchanged(token, key, source)
         fingerprints_agree = same_fingerprint(original, copy)
         is_secret = key.identity.object_class in SECRET
@@ -198,7 +198,7 @@ class KeyCopy(Service):
         if fingerprints_agree is False or comparison.same is False:
             why = f"{target.name} has an object with the same class, id and label, but another value"
             raise Conflict(f"cannot copy {key.identity}", why, _list_hint(target))
-        with self._opened(step, "to") as (target, token):
+        with self._open_token(step, "to") as (target, token):
             _check_copy(token, original, copy, delete=bool(fingerprints_agree or comparison.same))
         if is_secret:
             return _with_proof(results, original, comparison)
@@ -207,18 +207,18 @@ class KeyCopy(Service):
     def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
         """Copy one private or secret key, and return it as the source lists it."""
         with self._transport.reserved() as name:
-            with self._opened(step, "to") as (target, token):
+            with self._open_token(step, "to") as (target, token):
                 self.use(KeyLabels).check(target, [key.identity])
                 self._transport.delete_leftovers(target, token)
                 self._transport.begin(target, token, name)
             try:
                 yield f"{target.name} generates a temporary key pair"
-                with self._opened(step, "to") as (target, token):
+                with self._open_token(step, "to") as (target, token):
                     public_numbers = self._transport.create_key_pair(token, name)
                     target_facts = token.objects.describe()
                 for forced_hash in ("", _LAST_HASH):
                     yield f"{TokenInputs.at(step.inputs, 'from').name} wraps {uri_of(key.identity)}"
-                    with self._opened(step, "from") as (source, token):
+                    with self._open_token(step, "from") as (source, token):
                         source_facts = token.objects.describe()
                         _check_earlier_plan(step, source_facts, target_facts)
                         wrapped = self._wrap(
@@ -230,12 +230,12 @@ class KeyCopy(Service):
                             forced_hash or oaep_hash(source_facts, target_facts),
                         )
                     yield f"{target.name} unwraps it"
-                    with self._opened(step, "to") as (target, token):
+                    with self._open_token(step, "to") as (target, token):
                         if self._unwrap(target, token, name, wrapped):
                             break
                     yield f"{target.name} could not unwrap RSA-OAEP with SHA-256; trying SHA-1"
             finally:
-                with self._opened(step, "to") as (target, token):
+                with self._open_token(step, "to") as (target, token):
                     self._transport.end(target, token, name)
         return wrapped.original
 
@@ -286,11 +286,11 @@ class KeyCopy(Service):
         return True
 
     def _create_public(self, step: Step, key: Key) -> None:
-        with self._opened(step, "from") as (source, token):
+        with self._open_token(step, "from") as (source, token):
             original = _find_unchanged(token, key, source)
             values = token.objects.values(original)
         with (
-            self._opened(step, "to") as (target, token),
+            self._open_token(step, "to") as (target, token),
             explained_storage(target, token, key.identity.object_class),
         ):
             _check_free(token, original, target)
@@ -304,7 +304,7 @@ class KeyCopy(Service):
         nonce = secrets.token_bytes(NONCE_BYTES)
         readings = []
         for end in ("from", "to"):
-            with self._opened(step, end) as (replica, token):
+            with self._open_token(step, end) as (replica, token):
                 readings.append(Reading(replica, Ok(only_related(token.prove(nonce, {original.identity}), original))))
         verifier = SignatureVerifier()
         source, target = (
@@ -316,7 +316,7 @@ class KeyCopy(Service):
             return _Comparison(same=None, why_not=why_not)
         return _Comparison(same=source.value == target.value)
 
-    def _opened(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
+    def _open_token(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
         return self.use(PlannedTokens).opened(step.inputs, TokenInputs.at(step.inputs, end).cluster, _SECONDS, end)
 
 

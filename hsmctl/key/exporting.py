@@ -33,7 +33,7 @@ class KeyExport(Service):
     def public(
         self, replicas: Sequence[Replica], names: Sequence[KeyName], encoding: str, *, seconds: float
     ) -> tuple[Key, bytes, tuple[str, ...]]:
-        """The first object, the public keys or certificates of all in one file, and warnings about renewed ones.
+        """Return the first object, the public keys or certificates of all in one file, and warnings about renewed ones.
 
         Raises:
             UsageError: An object is secret, or does not exist in this format.
@@ -45,7 +45,7 @@ class KeyExport(Service):
             for key in keys:
                 if key.identity.object_class is ObjectClass.CERTIFICATE:
                     warnings += renewal_warnings(token, key, token.objects.values(key).get("value", b""))
-            return keys[0], b"".join(_encoded(token, key, encoding) for key in keys), warnings
+            return keys[0], b"".join(_encode_public_part(token, key, encoding) for key in keys), warnings
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
@@ -112,7 +112,7 @@ def _exportable(replica: Replica, token: Token, name: KeyName) -> Key:
     return key
 
 
-def _encoded(token: Token, key: Key, encoding: str) -> bytes:
+def _encode_public_part(token: Token, key: Key, encoding: str) -> bytes:
     if key.identity.object_class is ObjectClass.PRIVATE:
         return KeyFormats().encoded(public_key_of(token, key), encoding)
     return KeyFormats().public(key, token.objects.values(key), encoding)

@@ -65,7 +65,7 @@ class KeyOwners(Service):
         login = self.connection.login(replica)
         user = login.user.lower()
         deadline = self.clock.monotonic() + min(seconds, _SEARCH_SECONDS)
-        list_keys = partial(self._listed, replica.cluster_id, login, name, deadline)
+        list_keys = partial(self._list_keys, replica.cluster_id, login, name, deadline)
         listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
         named = [key for key in listing.keys if _has_name(key, name)]
         is_inconsistent = any(key.is_visible_to(user) and key.coverage == INCONSISTENT for key in named)
@@ -77,7 +77,7 @@ class KeyOwners(Service):
         with self.connection.console.open(cluster_id) as console:
             return tuple(user.name for user in console.users() if user.may_own_keys)
 
-    def _listed(self, cluster_id: str, login: Login, name: KeyName, deadline: float) -> ClusterKeyListing:
+    def _list_keys(self, cluster_id: str, login: Login, name: KeyName, deadline: float) -> ClusterKeyListing:
         listings = self.use(KeyListings)
         with self.connection.console.open(cluster_id) as console:
             logins = listings.logins(cluster_id, console.users(), first=login)

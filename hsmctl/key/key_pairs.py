@@ -53,7 +53,7 @@ def public_key_of(token: Token, key: Key) -> bytes:
         return public_key
     if "sign" in key.attributes:
         candidates = (shown_public_key(token, half) for half in _possible_halves(token, key))
-        if public_key := _proved(token, key, candidates):
+        if public_key := _find_by_signature(token, key, candidates):
             return public_key
     elif reported := reported_public_key(token, key):
         return reported
@@ -68,7 +68,7 @@ def own_public_key(token: Token, key: Key, candidates: Sequence[bytes]) -> bytes
     """
     public_key = known_public_key(token, key)
     if not public_key and "sign" in key.attributes:
-        return _proved(token, key, candidates)
+        return _find_by_signature(token, key, candidates)
     if not public_key:
         public_key = public_key_of(token, key)
     return public_key if public_key in candidates else b""
@@ -96,7 +96,7 @@ def token_fingerprint(public_key: bytes) -> bytes:
 
 
 def public_fingerprints(pair: KeyGroup) -> set[bytes]:
-    """What the listing shows of a pair's public key; of several candidates for it, nothing."""
+    """Return what the listing shows of a pair's public key; of several candidates for it, nothing."""
     halves = [pair.key]
     if len(pair.public) == 1:
         halves += pair.public
@@ -105,7 +105,7 @@ def public_fingerprints(pair: KeyGroup) -> set[bytes]:
 
 
 def find_renamed(token: Token, private: Key, public_key: bytes) -> Key | None:
-    """A private key under its present label; None if the token lacks it, or several keys may be it. No key is used."""
+    """Find a private key under its present label, without using it. Return None if no key or several may be it."""
     fingerprint = token_fingerprint(public_key)
     is_recognizable = private.identity.key_id or private.material
     candidates = []
@@ -120,7 +120,7 @@ def find_renamed(token: Token, private: Key, public_key: bytes) -> Key | None:
 
 
 def signer(token: Token, private: Key) -> Sign:
-    """The function that signs with a key, in the format for X.509."""
+    """Return the function that signs with a key, in the format for X.509."""
 
     def sign(data: bytes, algorithm: str, digest: str) -> bytes:
         signing = signing_method(private, algorithm, digest or "sha256")
@@ -160,8 +160,8 @@ def reported_public_key(token: Token, key: Key) -> bytes:
     return b""
 
 
-def _proved(token: Token, private: Key, candidates: Iterable[bytes]) -> bytes:
-    """The first public key that verifies a signature of the private key, which is used only if there is one to try."""
+def _find_by_signature(token: Token, private: Key, candidates: Iterable[bytes]) -> bytes:
+    """Find the first public key that verifies a signature. The private key signs only if there is a candidate."""
     candidates = filter(None, candidates)
     if not (first := next(candidates, b"")):
         return b""

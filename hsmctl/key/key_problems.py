@@ -44,7 +44,7 @@ class KeyProblems(Service):
     def kept_labels(
         self, cluster_id: str, new: Iterable[Identity], restored: Collection[str] = ()
     ) -> tuple[Precondition, ...]:
-        """A failed check for each label of the `new` objects that a key keeps which a check has found missing.
+        """Return a failed check for each label of the `new` objects that a key keeps which a check has found missing.
 
         `restored` are the references of keys that come back from a clone. A certificate may have the label of a key.
         """

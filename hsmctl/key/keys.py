@@ -56,11 +56,11 @@ class CreatedKeys:
 
     @property
     def late(self) -> bool:
-        """Whether an HSM or token is known not to have listed them in time."""
+        """Return whether an HSM or token is known not to have listed them in time."""
         return bool(self.missing_on) or (self.coverage is not None and self.coverage.everywhere is False)
 
     def fingerprint(self, key: Key) -> str:
-        """What the URI of this key needs."""
+        """Return what the URI of this key needs."""
         return self.fingerprints.get((key.identity, key.material), "")
 
 
@@ -97,7 +97,7 @@ class Keys(Service):
         raise error
 
     def list_or_ask_cli(self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False) -> Listing:
-        """As `list`; if no client host has the cluster's PKCS#11 library, cloudhsm-cli lists the keys."""
+        """List the keys; if no client host has the cluster's PKCS#11 library, let cloudhsm-cli list them."""
         try:
             return self.list(replicas, seconds=seconds, skip_unreadable=skip_unreadable)
         except NoLibrary as no_library:
@@ -138,7 +138,7 @@ class Keys(Service):
         deadline = self.clock.monotonic() + seconds
         where = {"on": first.name, "cluster_id": first.cluster_id or None}
         with closing(self.use(KeyCoverage).watch(replicas)) as watch, ExitStack() as conversation:
-            token = conversation.enter_context(self._opened(first, login, deadline))
+            token = conversation.enter_context(self._open_token(first, login, deadline))
             if watch.session:
                 watch.session.log_in()
             if not allow_duplicate:
@@ -148,7 +148,7 @@ class Keys(Service):
             seen_on: tuple[str, ...] = (first.name,)
             try:
                 coverage = watch.ask([key.identity for key in keys], deadline)
-                listed = _listed_if_possible(first, token)
+                listed = _try_listing(first, token)
                 conversation.close()  # another token may wait for its SoftHSM folder
                 created = self._wait_until_listed(keys, replicas, listed, coverage, deadline)
                 seen_on = created.seen_on
@@ -156,7 +156,7 @@ class Keys(Service):
                 self.journal.append("key-generated", {"label": spec.label, "seen_on": seen_on})
         return created
 
-    def _opened(self, replica: Replica, login: Login, deadline: float) -> AbstractContextManager[Token]:
+    def _open_token(self, replica: Replica, login: Login, deadline: float) -> AbstractContextManager[Token]:
         if replica.absent:
             raise Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
         return self.connection.tokens.open(replica, login, deadline)
@@ -225,7 +225,7 @@ class Keys(Service):
         coverage: Callable[[], Coverage | None],
         deadline: float,
     ) -> CreatedKeys:
-        """As `seen`; `listed` has what replicas have listed since the objects were created, by their names."""
+        """Wait until the replicas list new objects; `listed` has, by name, what some have listed since then."""
         wanted = {(key.identity, key.material) for key in keys}
         inventories = dict(listed)
 
@@ -253,8 +253,8 @@ class Keys(Service):
         )
 
 
-def _listed_if_possible(replica: Replica, token: Token) -> dict[str, Inventory]:
-    """What an open token lists, by its name; nothing if that fails, so that it is opened again."""
+def _try_listing(replica: Replica, token: Token) -> dict[str, Inventory]:
+    """Return what an open token lists, by its name; nothing if that fails, so that it is opened again."""
     try:
         return {replica.name: token.inventory()}
     except (DeviceError, Unreachable):

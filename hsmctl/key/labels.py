@@ -48,7 +48,7 @@ class KeyLabels(Service):
     def preconditions(
         self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None
     ) -> tuple[Precondition, ...]:
-        """A failed check for each label that a missing key has, or an unknown one if not every HSM was asked.
+        """Return a failed check for each label that a missing key has, or an unknown one if not every HSM was asked.
 
         A `session` that has started saves time.
 
@@ -92,7 +92,7 @@ class KeyLabels(Service):
         return ()
 
     def _works_without_cli(self, replica: Replica, error: HsmctlError) -> bool:
-        """Whether cloudhsm-cli did not start because it is not set up, rather than because something gave no answer.
+        """Return whether cloudhsm-cli did not start because it is not set up, rather than for lack of an answer.
 
         The HSMs of a lab need no client host, and an entry needs no access to AWS, without which no host is chosen.
         """
@@ -101,7 +101,7 @@ class KeyLabels(Service):
 
 
 def keys_with_labels(session: CliSession, labels: Collection[bytes]) -> Sequence[ReportedKey]:
-    """At least the keys with these labels: all, if the labels are many or one cannot be written in a filter."""
+    """List the keys with these labels, or all keys if the labels are many or one does not fit in a filter."""
     filters = None
     if len(labels) <= _MOST_ASKED_SINGLY:
         with suppress(UsageError):

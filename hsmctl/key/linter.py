@@ -46,12 +46,12 @@ class KeyLinter(Service):
         return self.waive(judge(all_keys.inventory.keys, wanted, records), all_keys.replica, cluster)
 
     def waive(self, result: LintResult, replica: Replica, cluster: Cluster | None) -> LintResult:
-        """The result without what the context's waivers accept for this cluster or token."""
+        """Return the result without what the context's waivers accept for this cluster or token."""
         names = (replica.cluster_id or replica.name, cluster.name if cluster else "")
         return apply_waivers(result, self.context.waivers, names, self.clock.now().date())
 
     def _cluster(self, replica: Replica) -> Cluster | None:
-        """The cluster behind a token, if the context reaches AWS."""
+        """Return the cluster behind a token, if the context reaches AWS."""
         if replica.cluster_id and not has_only_tokens(self.context):
             with suppress(HsmctlError):
                 return self.account.anywhere(replica.cluster_id)

@@ -48,7 +48,7 @@ def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete
         except Conflict as error:
             if not delete:
                 raise
-            undeleted = [other for other in narrowed_keys if other is not key and not _deleted(token, other)]
+            undeleted = [other for other in narrowed_keys if other is not key and not _try_delete(token, other)]
             if undeleted:
                 why = f"{error.why}; the {undeleted[0].identity.object_class} of the pair still exists"
                 raise Conflict(error.what, why, _REMOVE) from error
@@ -58,12 +58,12 @@ def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete
 
 def rejected(token: Token, key: Key, what: str, why: str, hint: str = "", *, delete: bool = True) -> Conflict:
     """Delete a new object that is not as it should be; return the error, which says whether it is gone."""
-    if delete and _deleted(token, key):
+    if delete and _try_delete(token, key):
         return Conflict(what, f"{why}; the new object was deleted", hint or "use another cluster or token")
     return Conflict(what, f"{why}; the object still exists", _REMOVE)
 
 
-def _deleted(token: Token, key: Key) -> bool:
+def _try_delete(token: Token, key: Key) -> bool:
     try:
         token.objects.destroy(key)
     except DeviceError:

@@ -25,7 +25,7 @@ def step_seconds(connection: Connection) -> float:
 
 
 def token_uses(step: Step, _: StepResults) -> Uses:
-    """The tokens of a step, whose entries in the context must stay the same: clones have the same serial number."""
+    """Return a step's tokens, whose entries in the context must not change: clones have the same serial number."""
     return Uses(tokens=tuple(step.inputs.get(end, "") for end in ("on", "from", "to")), clients=(_named_host(step),))
 
 
@@ -37,7 +37,7 @@ class PlannedTokens(Service):
     """Finds the tokens of steps again. `end` is the input that has the token's name: `on`, `from` or `to`."""
 
     def inputs(self, replica: Replica, token: Token, end: str = "on") -> dict[str, str]:
-        """The inputs by which a step recognizes this token and its user."""
+        """Return the inputs by which a step recognizes this token and its user."""
         user = self.connection.login(replica).user
         identity = exact_identity(replica, token)
         client = self.connection.named_hosts.get(replica.cluster_id)
@@ -47,7 +47,7 @@ class PlannedTokens(Service):
         return inputs.stored_as(end)
 
     def cli_inputs(self, replica: Replica) -> dict[str, str]:
-        """The same for a cluster without a token."""
+        """Return the inputs by which a step recognizes a cluster that has no token."""
         client = self.connection.named_hosts.get(replica.cluster_id)
         return TokenInputs(name=replica.name, token=CLI_ADDRESS, user=replica.user, client=client).stored_as("on")
 

@@ -152,7 +152,7 @@ class KeyReplication(Service):
     def _label_failures(
         self, route: Replication, keys: Sequence[ReportedKey], source: ClusterContent, on_clone: Sequence[ReportedKey]
     ) -> tuple[Precondition, ...]:
-        """The labels of these keys that other keys keep, which an HSM of the clone lacks."""
+        """Return the labels of these keys that other keys keep, which an HSM of the clone lacks."""
         new = tuple(reports_of(keys))
         kept = self.use(KeyProblems).kept_labels(route.clone, new, {key.reference for key in keys})
         return kept or labels_of_uneven_keys(route.clone, new, on_clone, source.keys)
@@ -328,7 +328,7 @@ def _left_out(blocked: Mapping[str, Precondition], source: ClusterContent, user:
 def _steps(
     route: Replication, users: Sequence[str], own_keys: Sequence[ReportedKey], foreign_keys: Sequence[ReportedKey]
 ) -> Iterator[Step]:
-    """Users, the crypto user's own keys, the keys of others, and the comparison."""
+    """Yield the steps that replicate users, the crypto user's own keys and those of others, and then compare."""
     if users:
         says = f"replicate {counted(len(users), 'user')} as {route.admin}: {', '.join(users)}"
         yield Step(action=CloneAction.REPLICATE_USERS, says=says, inputs=replace(route, items=tuple(users)).stored())

@@ -211,7 +211,7 @@ class KeyRotation(Service):
     def _without_unproved_ticks(
         self, replica: Replica, free: Sequence[Precondition], checks: Sequence[Precondition]
     ) -> tuple[Precondition, ...]:
-        """The checks, in which a label is `free` only if cloudhsm-cli has confirmed what one HSM listed."""
+        """Return the checks, in which a label is `free` only if cloudhsm-cli has confirmed what one HSM listed."""
         is_doubted = any(check.unknown or not check.holds for check in checks)
         if not replica.cluster_id or (self.connection.host_names(replica.cluster_id) and not is_doubted):
             return tuple(checks)
@@ -267,7 +267,7 @@ class KeyRotation(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """How to run the steps of these plans."""
+        """Return the runner of each step of these plans."""
         runner = Runner(run=self._make, look=self._look, uses=token_uses)
         return {
             KeyAction.MAKE_KEY: runner,
@@ -277,7 +277,7 @@ class KeyRotation(Service):
 
     @property
     def readers(self) -> Mapping[str, Reader]:
-        """How to check, before the old key is disabled, that its users have the new one."""
+        """Return the readers that check, before the old key is disabled, that its users have the new one."""
         return {SAME_USERS: self._read_users}
 
     def _read_users(self, planned: Precondition, results: StepResults) -> Precondition:
@@ -334,7 +334,7 @@ class KeyRotation(Service):
         )
         check_preconditions(plan)
         yield from changes.runners[KeyAction.CHANGE_KEY].run(plan.steps[0], results)
-        return self._renamed(step)
+        return self._rename_results(step)
 
     def _check_still_free(self, step: Step, replica: Replica, token: Token) -> None:
         """Refuse to hand a label on if the old key can no longer get its new one, as after a long interruption."""
@@ -351,10 +351,10 @@ class KeyRotation(Service):
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
             namesakes = token.objects.find({"label": renamed.label, "id": renamed.key_id})
         if any(key.identity == renamed for key in namesakes):
-            return self._renamed(step)
+            return self._rename_results(step)
         return None
 
-    def _renamed(self, step: Step) -> StepResults:
+    def _rename_results(self, step: Step) -> StepResults:
         renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
         if renamed.object_class is ObjectClass.PUBLIC:
             return {}
@@ -362,7 +362,7 @@ class KeyRotation(Service):
 
 
 def _free_labels(replica: Replica, token: Token, labels: Iterable[bytes], option: str) -> list[Precondition]:
-    """Whether each label is valid, and no object that the token lists has it."""
+    """Check that each label is valid, and that no object on the token has it."""
     fix = OptionAdvice(f"choose another {option}", in_window="choose another label in the form")
     checks = []
     for label in dict.fromkeys(labels):
@@ -379,7 +379,7 @@ def _free_labels(replica: Replica, token: Token, labels: Iterable[bytes], option
 
 
 def _retired_labels(key: Key, keys: Sequence[Key], label: bytes) -> dict[Key, bytes]:
-    """The labels that a key, its public key and its certificates get when another takes their place; the key first."""
+    """Return the labels that a replaced key, its public key and its certificates get; the key comes first."""
     labels = dict.fromkeys((key, *certificates_named_like(key, keys)), label)
     for half in group_of(key, keys).public:
         labels[half] = public_label_like(key.identity.label, half.identity.label, label)
@@ -387,7 +387,7 @@ def _retired_labels(key: Key, keys: Sequence[Key], label: bytes) -> dict[Key, by
 
 
 def _name_to_type(token: Token, key: Key, name: KeyName) -> str:
-    """The key's name in a command: its label, or its URI if the label does not tell it from others."""
+    """Return the key's name in a command: its label, or its URI if the label does not tell it from others."""
     label = ""
     if key.identity.label:
         label = label_naming(key, token.objects.find({"label": key.identity.label}))
@@ -395,7 +395,7 @@ def _name_to_type(token: Token, key: Key, name: KeyName) -> str:
 
 
 def _rename_step(create: Step, identity: Identity, label: bytes, bundle: str) -> Step:
-    """A step that renames an object of the step `create`."""
+    """Return a step that renames an object of the step `create`."""
     inputs = {
         **key_inputs(Key(identity=identity, key_type="")),
         **TokenInputs.at(create.inputs).stored_as("on"),
@@ -427,7 +427,7 @@ def _share_step(identity: Identity, user: str, token_inputs: Mapping[str, str]) 
 
 
 def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
-    """The specification of a key's replacement.
+    """Return the specification of a key's replacement.
 
     Raises:
         Conflict: hsmctl cannot create a key of this type or size.
@@ -462,7 +462,7 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
 
 
 def _attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> dict[str, dict[str, bool]]:
-    """The uses and restrictions of a key and of its public key."""
+    """Return the uses and restrictions of a key and of its public key."""
     rights = _rights(key)
     if kind not in PAIRED:
         return {"secret": rights}

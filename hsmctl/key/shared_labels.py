@@ -41,7 +41,7 @@ class SharedLabels(Service):
         if not wanted:
             return LabelClashes()
         deadline = self.clock.monotonic() + _SEARCH_SECONDS
-        list_keys = partial(self._listed, cluster_id, wanted, deadline)
+        list_keys = partial(self._list_keys, cluster_id, wanted, deadline)
         try:
             listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
         except Interrupted:
@@ -59,7 +59,7 @@ class SharedLabels(Service):
         warnings = (_not_checked(other.user, wanted[other.user], other.why, other.fix) for other in unlisted)
         return LabelClashes(tuple(failures), tuple(warnings))
 
-    def _listed(self, cluster_id: str, wanted: Mapping[str, Collection[str]], deadline: float) -> ClusterKeyListing:
+    def _list_keys(self, cluster_id: str, wanted: Mapping[str, Collection[str]], deadline: float) -> ClusterKeyListing:
         labels = {label for of_user in wanted.values() for label in of_user}
         having = None
         if len(labels) == 1:

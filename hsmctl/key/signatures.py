@@ -58,7 +58,7 @@ class KeySignatures(Service):
         *,
         seconds: float,
     ) -> Signature:
-        """The signature or MAC of the data; for ECDSA, r and s one after the other, or with `der` in ASN.1.
+        """Return the signature or MAC of the data; for ECDSA, r and s one after the other, or with `der` in ASN.1.
 
         Raises:
             Conflict: No key matches, or several do.

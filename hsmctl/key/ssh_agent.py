@@ -91,7 +91,7 @@ class SshSigner:
             self.keys.setdefault(offered.public_wire, offered)
 
     def sign(self, request: SignRequest) -> tuple[OfferedKey, bytes]:
-        """The key, and the message with its signature.
+        """Return the key, and the message with its signature.
 
         Raises:
             HsmctlError: The request is refused, or the token did not sign.

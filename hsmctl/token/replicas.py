@@ -78,7 +78,7 @@ def token_replicas(context: Context) -> tuple[Replica, ...]:
 
 
 def cluster_tokens(context: Context, cluster_id: str, host: str | None = None) -> tuple[Replica, ...]:
-    """The entries that name the cluster, and CloudHSM's libraries that name none: those are checked before a login.
+    """Return the entries that name the cluster, and CloudHSM's libraries that name none, to check before a login.
 
     With `host`, it is only the entries on that client host.
     """
@@ -116,7 +116,7 @@ def entry_replica(entry: TokenEntry) -> Replica:
 
 
 def missing_setting(context: Context, user: str = "") -> MissingSetting | None:
-    """What the settings of a cluster lack for a token without an entry; `user` replaces their crypto user."""
+    """Return what the settings of a cluster lack for a token without an entry; `user` replaces their crypto user."""
     if not has_client_host(context):
         why = "AWS only counts them, for a sync check, and the context has no client host to log in to"
         return MissingSetting(why, client_hint(context, "host"))
@@ -126,7 +126,7 @@ def missing_setting(context: Context, user: str = "") -> MissingSetting | None:
 
 
 def no_token_error(context: Context, cluster_id: str | None, missing: MissingSetting) -> HsmctlError:
-    """The error for a cluster that none of the context's tokens belongs to."""
+    """Return the error for a cluster that none of the context's tokens belongs to."""
     reasons = [f"token {entry.name} belongs to {entry.cluster or 'no cluster'}" for entry in context.tokens]
     reasons.append(missing.why)
     if not cluster_id:

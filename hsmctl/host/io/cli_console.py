@@ -201,7 +201,7 @@ class CliConsole:
 
     @contextmanager
     def without_availability_check(self) -> Iterator[CliConsole]:
-        """A console for listing keys that one HSM holds alone. It has a temporary copy of the host's configuration."""
+        """Open a console that lists keys which one HSM holds alone, on a temporary copy of the configuration."""
         with closing(HostFiles(self._client_host, self._clock)) as files, ExitStack() as stack:
             text = without_availability_check(self._config, files.read(self._config))
             console = CliConsole(self._client, self._cluster_id, self._gate, self._clock, stack, files.put(text))

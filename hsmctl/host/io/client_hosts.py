@@ -44,7 +44,7 @@ class HostConnections:
         profile: str | None = None,
         region: str | None = None,
     ) -> None:
-        """`ssh_config` replaces the SSH configuration of the user and the system.
+        """Prepare the hosts; `ssh_config` replaces the SSH configuration of the user and the system.
 
         `known_hosts` is hsmctl's own file of host keys, for configurations that keep none. `commands` has
         the `exec` of the hosts without SSH. A shared connection stays open for `idle_seconds` after its last use.
@@ -75,13 +75,13 @@ class HostConnections:
         return host
 
     def shared(self, name: str, deadline: float, *, extendable: bool = False) -> LocalHost | HostLease:
-        """As `connect`, but on the connection that the host's other users have, and without a round-trip time."""
+        """Lease the connection that all users of a host share. Unlike `connect`, it measures no round trip."""
         if name == LOCAL:
             return LocalHost()
         return self._shared.lease(name, partial(self._connect_remote, name, deadline, extendable=extendable), deadline)
 
     def remote(self, name: str, deadline: float) -> HostLease:
-        """As `shared`, for a host other than this machine.
+        """Lease the shared connection to a host, which must not be this machine.
 
         Raises:
             UsageError: it is this machine.
@@ -139,7 +139,7 @@ def _aws_env_command(profile: str | None, region: str | None) -> tuple[str, ...]
 
 
 def unknown_client(name: str, known_names: Iterable[str]) -> Conflict:
-    """The error for a name that no client has."""
+    """Return the error for a name that no client has."""
     why = f"the context has: {', '.join(known_names) or 'none'}"
     return Conflict(f"no client {name}", why, "add it: " + set_client(name, host=HOST))
 
@@ -219,5 +219,5 @@ class LocalStream:
 
 
 def _time_left(deadline: float) -> float:
-    """Seconds until the deadline. Never 0, because a socket with that time-out does not wait at all."""
+    """Return the seconds until the deadline, but never 0, with which a socket would not wait at all."""
     return max(0.001, deadline - time.monotonic())

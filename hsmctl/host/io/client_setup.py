@@ -177,7 +177,7 @@ class HostClients:
             tool = PurePosixPath(entry.cli or CLI).parent / f"configure-{component}"
             run = files.run(_as_root(entry, _CONFIGURE), f"{tool}\n{' '.join(options)}\n".encode())
             if run.status:
-                raise _refused(entry, str(tool), run.stderr.decode(errors="replace"))
+                raise _refusal(entry, str(tool), run.stderr.decode(errors="replace"))
 
     def edit_addresses(
         self, host: str, path: str, cluster_id: str, addresses: Sequence[str], old_id: str | None = None
@@ -200,7 +200,7 @@ class HostClients:
             edited = _with_addresses(text, entry_id, cluster_id, addresses)
             run = files.run(_as_root(entry, _REWRITE), f"{path}\n{edited}\n".encode())
             if run.status:
-                raise _refused(entry, path, run.stderr.decode(errors="replace"))
+                raise _refusal(entry, path, run.stderr.decode(errors="replace"))
 
     def check_key(self, host: str, path: str) -> None:
         """Check that a private key on the host is readable and has no passphrase. The key is not copied.
@@ -221,14 +221,14 @@ class HostClients:
         with self._clients.connected(host) as (_, files, entry):
             run = files.run(_as_root(entry, _PROTECT), f"{path}\n".encode())
         if run.status:
-            raise _refused(entry, path, run.stderr.decode(errors="replace"))
+            raise _refusal(entry, path, run.stderr.decode(errors="replace"))
 
     def install_ca(self, host: str, path: str, certificate: str) -> None:
         """Write a CA certificate, in PEM, to the path that the configurations name, readable by all users."""
         with self._clients.connected(host) as (_, files, entry):
             run = files.run(_as_root(entry, _INSTALL), f"{path}\n{certificate}".encode())
             if run.status:
-                raise _refused(entry, path, run.stderr.decode(errors="replace"))
+                raise _refusal(entry, path, run.stderr.decode(errors="replace"))
 
 
 def _own_python(libraries: Sequence[str]) -> HostPython:
@@ -336,7 +336,7 @@ def _host_time(lines: Sequence[Sequence[str]]) -> datetime:
     return datetime.fromtimestamp(seconds, UTC)
 
 
-def _refused(entry: ClientEntry, what: str, stderr: str) -> HsmctlError:
+def _refusal(entry: ClientEntry, what: str, stderr: str) -> HsmctlError:
     host = entry.name
     reason = " ".join(stderr.split())[:300] or "it failed without an error message"
     if stderr.startswith("sudo:"):

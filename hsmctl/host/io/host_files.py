@@ -130,7 +130,7 @@ def parse_configuration(path: str, text: str) -> ClientConfiguration:
 
 
 def without_availability_check(path: str, text: str) -> str:
-    """The text of a configuration with the key availability check off; raises as `parse_configuration` does."""
+    """Return the text of a configuration with the key availability check off; raises as `parse_configuration` does."""
     parse_configuration(path, text)
     document = json_document(text)
     for entry in document["clusters"]:

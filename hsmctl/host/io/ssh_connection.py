@@ -184,7 +184,7 @@ class SshRoutes:
             raise
 
     def _socket(self, route: _Route, deadline: float, resources: ExitStack) -> tuple[_Socket, ProxyCommand | None]:
-        """The socket for the SSH protocol, and the program behind it if there is one."""
+        """Return the socket for the SSH protocol, and the program behind it if there is one."""
         settings = route[-1]
         with _as_unreachable(settings, None):
             if len(route) > 1:

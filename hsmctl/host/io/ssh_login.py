@@ -56,11 +56,11 @@ class HeldKey(AgentKey):
             self.public_blob = PublicBlob(type_of(blob), blob)  # type: ignore[assignment] # the stubs know only None
 
     def asbytes(self) -> bytes:
-        """The key as the agent lists it, by which it also signs."""
+        """Return the key as the agent lists it, by which it also signs."""
         return self.blob
 
     def certified(self, certificate: bytes) -> HeldKey:
-        """The same key with a certificate from a file."""
+        """Return the same key with a certificate from a file."""
         other = HeldKey(self.agent, self.blob, self.comment)
         other.public_blob = PublicBlob(type_of(certificate), certificate)  # type: ignore[assignment]
         return other
@@ -85,7 +85,7 @@ class UserAgent(AgentSSH):
             connection.close()
 
     def held(self) -> list[HeldKey]:
-        """The keys, certificates first."""
+        """Return the keys, certificates first."""
         keys = [HeldKey(self, key.blob, key.comment) for key in self.get_keys()]
         return sorted(keys, key=lambda key: not key.is_certificate)
 
@@ -114,22 +114,22 @@ def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> N
                     f"only {ATTEMPTS} keys are tried: select one with IdentitiesOnly and IdentityFile"
                 )
                 break
-            if _accepted(transport, settings, key, login_deadline):
+            if _is_accepted(transport, settings, key, login_deadline):
                 return
             offers.refused += 1
     raise _refusal(transport, settings, offers.summary())
 
 
 def _refusal(transport: SshTransport, settings: SshSettings, why: str) -> LoginRefused:
-    """The error for a refused login, with the server's message if it has sent one."""
+    """Return the error for a refused login, with the server's message if it has sent one."""
     banner = " ".join((transport.get_banner() or b"").decode(errors="replace").split())
     if banner:
         why += f'; the host says "{shortened(printable(banner), 300)}"'
     return LoginRefused(f"{settings.alias} refused {settings.user}", why)
 
 
-def _accepted(transport: SshTransport, settings: SshSettings, key: paramiko.PKey, deadline: float) -> bool:
-    """Whether the server accepts the key.
+def _is_accepted(transport: SshTransport, settings: SshSettings, key: paramiko.PKey, deadline: float) -> bool:
+    """Return whether the server accepts the key.
 
     Raises:
         LoginRefused: the server needs another kind of login, or more than the key.
@@ -165,7 +165,7 @@ class _Offers:
     """The reason for each key that could not be offered."""
 
     def in_order(self, agent: UserAgent) -> Iterator[paramiko.PKey]:
-        """The configured keys, from the agent if it has them, then the other keys of the agent.
+        """Yield the configured keys, from the agent if it has them, then the other keys of the agent.
 
         OpenSSH offers the agent's other keys before the files. hsmctl limits the attempts, so it tries the files first.
         A certificate comes before its plain key.
@@ -187,7 +187,7 @@ class _Offers:
         yield from self._from_agent(others)
 
     def summary(self) -> str:
-        """Why no key was accepted."""
+        """Return why no key was accepted."""
         if self.refused == 0:
             summary = "there is no usable key"
         elif self.refused == 1:
@@ -197,7 +197,7 @@ class _Offers:
         return "; ".join([summary, *self.left_out])
 
     def _from_agent(self, keys: Sequence[HeldKey], file: Path | None = None) -> Iterator[paramiko.PKey]:
-        """Keys of the agent, each with its certificates first."""
+        """Yield the keys of the agent, each after its certificates."""
         agent_blobs = {key.blob for key in keys}
         for key in keys:
             if key.is_certificate:
@@ -208,7 +208,7 @@ class _Offers:
             yield key
 
     def _from_file(self, file: Path) -> Iterator[paramiko.PKey]:
-        """The private key in a file, with its certificates first; nothing if it cannot be used."""
+        """Yield the private key in a file, with its certificates first; nothing if it cannot be used."""
         try:
             mode = stat.S_IMODE(file.stat().st_mode)
         except OSError:  # most of the default files do not exist
@@ -231,7 +231,7 @@ class _Offers:
         yield key
 
     def _private_key(self, file: Path) -> paramiko.PKey | None:
-        """The private key in a file."""
+        """Return the private key in a file."""
         try:
             return _load_private_key(file)
         except TypeError:  # `cryptography` raises TypeError for an encrypted key
@@ -241,7 +241,7 @@ class _Offers:
         return None
 
     def _certificates(self, file: Path | None = None) -> list[bytes]:
-        """The certificates in CertificateFile, and the one beside an identity file."""
+        """Return the certificates in CertificateFile, and the one beside an identity file."""
         files = list(self.settings.certificate_files)
         if file:
             files.append(Path(f"{file}-cert.pub"))
@@ -295,7 +295,7 @@ def _public_key_of(file: Path) -> bytes:
 
 
 def _public_blob(file: Path) -> bytes:
-    """The public key in a file; empty if there is none. IdentityFile can name a private or a public key."""
+    """Return the public key in a file; empty if there is none. IdentityFile can name a private or a public key."""
     try:
         words = file.read_text(errors="replace").split(maxsplit=2)
         if words[0].startswith(("ssh-", "ecdsa-", "sk-")):

@@ -47,7 +47,7 @@ class ReportedKey:
 
     @property
     def is_on_some_hsms(self) -> bool:
-        """Whether an HSM lacks the key; differing attributes make its coverage inconsistent too."""
+        """Return whether an HSM lacks the key; differing attributes make its coverage inconsistent too."""
         return self.coverage == INCONSISTENT and not self.differing
 
     def is_visible_to(self, user: str) -> bool:

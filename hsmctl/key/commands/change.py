@@ -503,7 +503,7 @@ def _choose_keys(
     if key_names:
         pick = partial(_by_names, key_names, key_named or _one_key)
     else:
-        pick = partial(_filtered, choice, KeyFilter(choice, terms, for_change=True), warnings)
+        pick = partial(_filter_keys, choice, KeyFilter(choice, terms, for_change=True), warnings)
     if pair:
         pick = _with_halves(pick)
     return _Selection(pick, key_names, warnings)
@@ -516,7 +516,7 @@ def _by_names(
     return list(dict.fromkeys(key_named(name, keys) for name in names))
 
 
-def _filtered(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:
+def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:
     """The keys that the filter selects, by label; adds to `warnings`.
 
     Raises:

@@ -185,7 +185,7 @@ def _spec(
 
 
 def parse_purpose(text: str | None) -> Purpose | None:
-    """The value of `--for`; None if it was not given."""
+    """Return the value of `--for`; None if it was not given."""
     return PURPOSE_WORDS.get(text or "")
 
 

@@ -71,7 +71,7 @@ class KeyFilter:
 
     @property
     def needs_reports(self) -> bool:
-        """Whether a term is about something that only cloudhsm-cli knows."""
+        """Return whether a term is about something that only cloudhsm-cli knows."""
         return any(condition.name in REPORTED for condition in self._conditions)
 
     def may_select_keys_of(self, user: str) -> bool:

@@ -106,7 +106,7 @@ def key_row(key: Key, token: str = "", fingerprint: str = "") -> KeyRow:
         key_type=key.key_type,
         bits=key.bits,
         curve=key.curve,
-        attributes=_sorted(key.attributes),
+        attributes=_sort_attributes(key.attributes),
         fingerprint_kind=key.material.kind if key.material else None,
         fingerprint=key.material.digest if key.material else None,
         uri=uri_of(key.identity, token, fingerprint),
@@ -115,7 +115,7 @@ def key_row(key: Key, token: str = "", fingerprint: str = "") -> KeyRow:
 
 
 @lru_cache(maxsize=1024)
-def _sorted(attributes: frozenset[str]) -> tuple[str, ...]:
+def _sort_attributes(attributes: frozenset[str]) -> tuple[str, ...]:
     return tuple(sorted(attributes))
 
 
@@ -134,7 +134,7 @@ RANDOM_COLUMNS = (COLUMNS.index("id"), COLUMNS.index("fingerprint"))
 def key_table(
     keys: Sequence[KeyRow], page: Page, sharing: Mapping[str, KeySharing] | None = None, uneven: Collection[str] = ()
 ) -> list[str]:
-    """The rows as a table; owners add a column, as do each part of `sharing` and the `uneven` keys, by URI."""
+    """Return the rows as a table; owners add a column, as do each part of `sharing` and the `uneven` keys, by URI."""
     cells = {uri: key_sharing.cells for uri, key_sharing in (sharing or {}).items()}
 
     def reported(title: str) -> Column[KeyRow]:

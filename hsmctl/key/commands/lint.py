@@ -75,7 +75,7 @@ class UnjudgedRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WaivedRow:
-    """A finding that a waiver accepts."""
+    """Holds a finding that a waiver accepts."""
 
     rule: str
     says: str
@@ -118,7 +118,7 @@ class KeyLint:
 
 
 def lint_document(listing: AllKeys, verdict: LintResult, on: str) -> KeyLint:
-    """The document; `on` names the token in commands, where the context has several."""
+    """Build the answer of `key lint`; `on` names the token in commands, where the context has several."""
     uri = exact_uris(listing.inventory.keys)
     return KeyLint(
         replica=listing.replica.name,
@@ -136,7 +136,7 @@ def lint_document(listing: AllKeys, verdict: LintResult, on: str) -> KeyLint:
 
 
 def _unlisted_rows(listing: AllKeys, verdict: LintResult) -> Iterator[UnjudgedRow]:
-    """The keys that were not listed, for each rule."""
+    """Yield the keys that were not listed, for each rule."""
     keys = len(listing.inventory.unreadable)
     if listing.scope and listing.scope.unseen_keys:
         keys = listing.scope.unseen_keys
@@ -237,7 +237,7 @@ def _lint_lines(document: KeyLint, page: Page) -> Iterator[str]:
 
 
 def _violation_lines(rule: RuleRow, broken: Sequence[LintRow], user: str, page: Page) -> Iterator[str]:
-    """One rule with the keys that violate it, grouped by violation and by owners other than `user`."""
+    """Yield one rule with the keys that violate it, grouped by violation and by owners other than `user`."""
     yield f"{Severity(rule.severity).mark.glyph} {rule.rule} {rule.severity}: {rule.says}"
     rows_by_violation: dict[tuple[str, str], list[LintRow]] = defaultdict(list)
     for row in broken:
@@ -254,7 +254,7 @@ def _violation_lines(rule: RuleRow, broken: Sequence[LintRow], user: str, page: 
 
 
 def _violation_words(violation: str, owner: str, rows: Sequence[LintRow], page: Page) -> list[str]:
-    """The keys with one violation, as words between which a line may break."""
+    """Return the keys with one violation, as words between which a line may break."""
     names = [row.label or row.key for row in rows]
     if not page.wide:
         names = [brief(name) for name in names[:_NAMED]]
@@ -268,7 +268,7 @@ def _violation_words(violation: str, owner: str, rows: Sequence[LintRow], page: 
 
 
 def _step_lines(steps: str) -> Iterator[str]:
-    """Each step on its own line, not wrapped, so that it can be copied."""
+    """Yield each step on its own line, not wrapped, so that it can be copied."""
     line = "  next  "
     for part in parts_of(steps):
         if isinstance(part, Advice):  # a command stays whole, so that it gets its context when it is written
@@ -283,7 +283,7 @@ def _step_lines(steps: str) -> Iterator[str]:
 
 
 def _shared_step(rule: RuleRow, owner: str, rows: Sequence[LintRow]) -> str:
-    """The next step that these keys share, or the rule's own with KEY as a placeholder."""
+    """Return the next step that these keys share, or the rule's own with KEY as a placeholder."""
     steps = {row.fix for row in rows}
     if len(steps) == 1:
         return steps.pop()
@@ -303,7 +303,7 @@ def _severity_counts(document: KeyLint) -> dict[str, int]:
 
 
 def _summary(document: KeyLint) -> str:
-    """A summary in one line."""
+    """Return a summary in one line."""
     summary = "No findings"
     if document.findings:
         severities = ", ".join(
@@ -322,7 +322,7 @@ def _summary(document: KeyLint) -> str:
 
 
 def _lint_check(document: KeyLint) -> Check:
-    """All findings and unjudged rules. The level is UNKNOWN if a rule is unjudged and no finding is medium or high."""
+    """Convert the result for monitoring. It is UNKNOWN if a rule is unjudged and no finding is medium or high."""
     cases = [
         Case(
             labels={"rule": finding.rule, "key": finding.key},

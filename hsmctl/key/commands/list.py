@@ -263,11 +263,11 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
 
 
 def _problems(session: Session, replica: Replica, label: bytes, reference: str = "") -> tuple[str, ...]:
-    return _recalled(session, lambda problems: problems.sentences(cluster_of(replica), label, reference))
+    return _recall_or_warn(session, lambda problems: problems.sentences(cluster_of(replica), label, reference))
 
 
-def _recalled(session: Session, read: Callable[[KeyProblems], tuple[str, ...]]) -> tuple[str, ...]:
-    """Keys are shown even if the history cannot be read."""
+def _recall_or_warn(session: Session, read: Callable[[KeyProblems], tuple[str, ...]]) -> tuple[str, ...]:
+    """Read what earlier checks found. An unreadable history is only a warning, so that keys are still shown."""
     try:
         return read(session.connection.use(KeyProblems))
     except (Unreachable, Conflict) as error:
@@ -288,7 +288,7 @@ def _find_shown(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, KeySh
     try:
         replica, matched, document = choice.session.connection.token_opener.look(replicas, choice.seconds, look)
     except NoLibrary:
-        return replicas[0], *_shown_by_cli(choice, replicas[0], name)
+        return replicas[0], *_describe_through_cli(choice, replicas[0], name)
     choice.note_answer(replica)
     if replica.cluster_id and matched.key_type:
         from hsmctl.key.cluster_keys import ClusterKeys  # slow to import; a token does not need it
@@ -309,7 +309,7 @@ def _with_report(document: KeyShown, report: ReportedKey | None) -> KeyShown:
 
 
 def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
-    """The one object that a name matches; the private key if it matches just one pair and its certificates."""
+    """Return the one object that a name matches; the private key if it matches just one pair and its certificates."""
     try:
         return find_one(token, name, where=where)
     except Conflict:
@@ -326,8 +326,8 @@ def _key_of_only_pair(name: KeyName, keys: Sequence[Key]) -> Key | None:
     return None
 
 
-def _shown_by_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> tuple[Key, KeyShown]:
-    """A key of a cluster whose client hosts have no PKCS#11 library."""
+def _describe_through_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> tuple[Key, KeyShown]:
+    """Describe a key of a cluster whose client hosts have no PKCS#11 library."""
     from hsmctl.key.cluster_keys import ClusterKeys, public_values
 
     reported = choice.session.connection.use(ClusterKeys).listed_with_reports(replica, choice.seconds)
@@ -442,10 +442,10 @@ def _ask_cli(choice: TokenChoice, listed: _Listed) -> _Listed:
 
 
 def _missing_key_warnings(session: Session, listed: _Listed) -> tuple[str, ...]:
-    """A library lists the keys of one HSM, which may lack some."""
+    """Warn of keys that a check found missing: a library lists only one HSM, which may lack them."""
     cluster_id = cluster_of(listed.replica)
     users = listed.scope.listed_by if listed.scope else (listed.inventory.user,)
-    labels = _recalled(session, lambda problems: problems.left_out(cluster_id, users, listed.inventory.keys))
+    labels = _recall_or_warn(session, lambda problems: problems.left_out(cluster_id, users, listed.inventory.keys))
     if not labels:
         return ()
     check = Command("sync check", cluster=cluster_id)
@@ -516,7 +516,7 @@ def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Li
 
 
 def _as_filter_needs(other: UnlistedUser, key_filter: KeyFilter) -> UnlistedUser:
-    """The user as accepted if the filter rules out its keys, and as needed if the filter asks for them."""
+    """Mark an unlisted user as accepted if the filter rules out its keys, and as needed if it asks for them."""
     if not key_filter.may_select_keys_of(other.user):
         return replace(other, accepted=True)
     if key_filter.owners:

@@ -61,7 +61,7 @@ class TokenChoice:
 
     @property
     def seconds(self) -> float:
-        """What is left of the time limit; at least a sixth of it, because a prompt may have used it up."""
+        """Return what is left of the time limit; at least a sixth of it, because a prompt may have used it up."""
         return max(self.time_limit / 6, self.time_limit - self.session.age())
 
     def key_name(self, text: str) -> KeyName:
@@ -123,7 +123,7 @@ class TokenChoice:
         return None
 
     def advice_to_act_as(self, users: Sequence[str]) -> str:
-        """How to repeat the command as one of these crypto users; of several, the operator must choose."""
+        """Return how to repeat the command as one of these crypto users; of several, the operator must choose."""
         user = users[0] if len(users) == 1 else Blank("USER")
         typed = self.session.typed_command
         if typed is None or self.session.hand_over:
@@ -165,7 +165,7 @@ class TokenChoice:
             self.used.append(replica)
 
     def of(self, uri: Uri) -> TokenChoice:
-        """The choice with the token that a URI names, if it names one.
+        """Return the choice with the token that a URI names, if it names one.
 
         Raises:
             UsageError: Another token of the context was already chosen.
@@ -189,7 +189,7 @@ class TokenChoice:
         return self
 
     def replicas(self, uri: Uri | None = None) -> tuple[Replica, ...]:
-        """The replicas to read keys from: the selected HSM or token, or all.
+        """Return the replicas to read keys from: the selected HSM or token, or all.
 
         Raises:
             Conflict: The named token does not exist.
@@ -200,7 +200,7 @@ class TokenChoice:
         if wanted and wanted.startswith(SCHEME) and self._means_any_cluster(Uri.parse(wanted)):
             wanted = None
         if wanted is not None:
-            return as_crypto_user(self._on_client(self._named(wanted)), self.user)
+            return as_crypto_user(self._on_client(self._find_replicas(wanted)), self.user)
         replicas = self._on_client(self._through_cli() or key_replicas(self.session, self.cluster, self.user))
         if self.cluster is None and not self.used:
             self.used.extend(replicas[:1])
@@ -216,14 +216,14 @@ class TokenChoice:
         return on_host
 
     def _means_any_cluster(self, uri: Uri) -> bool:
-        """Whether a URI has only the label of every cluster's token, where the command works on a cluster anyway."""
+        """Return whether a URI has only the label of every cluster's token, and the command works on a cluster."""
         context = self.session.connection.context
         if context.conveniences.hsms_are_tokens or (context.tokens and not self.cluster) or _entries(context, uri):
             return False
         return uri.token == _CLUSTER_LABEL and uri.serial is None and uri.slot_id is None
 
-    def _named(self, wanted: str) -> tuple[Replica, ...]:
-        """The token, HSM or cluster of this name or URI."""
+    def _find_replicas(self, wanted: str) -> tuple[Replica, ...]:
+        """Return the token, HSM or cluster of this name or URI."""
         session = self.session
         context = session.connection.context
         name = token_name(context, wanted)
@@ -248,7 +248,7 @@ class TokenChoice:
         return named(key_replicas(session, self.cluster, self.user), [name])
 
     def _through_cli(self) -> tuple[Replica, ...]:
-        """For a command that needs no token: the cluster itself, unless the user of an entry logs in."""
+        """Choose for a command that needs no token: the cluster itself, unless the user of an entry logs in."""
         connection = self.session.connection
         context = connection.context
         has_entry = bool(context.tokens)
@@ -263,7 +263,7 @@ class TokenChoice:
         return (Replica.through_cli(cluster.cluster_id, user),)
 
     def all(self) -> tuple[Replica, ...]:
-        """Like `replicas`. Without a selection: in a lab also the entries, without entries each cluster's token."""
+        """Return `replicas`; without a selection also a lab's entries, or without entries each cluster's token."""
         connection = self.session.connection
         context = connection.context
         if self.name is None and context.conveniences.hsms_are_tokens and context.tokens:
@@ -278,7 +278,7 @@ class TokenChoice:
         return as_crypto_user(implied, self.user) or replace(self, used=[]).replicas()
 
     def whole_cluster(self, uri: Uri | None = None) -> tuple[Replica, ...]:
-        """Like `single_token`, followed by the cluster's other HSMs, for changes that every HSM must show.
+        """Return `single_token` and then the cluster's other HSMs, for changes that every HSM must show.
 
         Raises:
             UsageError: As in `single_token`.
@@ -294,7 +294,7 @@ class TokenChoice:
         return (*first, *others)
 
     def single_token(self, uri: Uri | None = None) -> tuple[Replica, ...]:
-        """Like `replicas`, for changing or using a key: with several unrelated tokens, one must be selected.
+        """Return the replicas on which to change or use a key; of several unrelated tokens one must be selected.
 
         Raises:
             UsageError: No token was selected.
@@ -306,13 +306,13 @@ class TokenChoice:
         return replicas
 
     def label(self, replica: Replica) -> str:
-        """The token's label for URIs; empty if it is unknown."""
+        """Return the token's label for URIs; empty if it is unknown."""
         entries = self.session.connection.context.tokens
         return next((entry.label for entry in entries if entry.name == replica.name), "")
 
 
 def token_name(context: Context, text: str) -> str:
-    """The name of the token or HSM, given by that name or by a PKCS#11 URI.
+    """Return the name of the token or HSM, given by that name or by a PKCS#11 URI.
 
     Raises:
         UsageError: The URI is invalid or names no token.
@@ -348,7 +348,7 @@ def _entries(context: Context, uri: Uri) -> list[TokenEntry]:
 
 
 def _matches(uri: Uri, entry: TokenEntry) -> bool:
-    """Whether a URI matches a token of the context, in all attributes that both have."""
+    """Return whether a URI matches a token of the context, in all attributes that both have."""
     label = (uri.token or b"").decode(errors="surrogateescape")
     serial = (uri.serial or b"").decode(errors="surrogateescape")
     compared = []

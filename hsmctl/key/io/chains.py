@@ -22,7 +22,7 @@ class CertificateChain:
 
     @classmethod
     def of(cls, first: x509.Certificate, others: Sequence[x509.Certificate], now: datetime) -> CertificateChain:
-        """Of several certificates of one issuer it takes a valid one, cross-signed rather than self-signed."""
+        """Build the chain. Of one issuer's certificates take a valid one, cross-signed rather than self-signed."""
         path = [first]
         unused = [certificate for certificate in dict.fromkeys(others) if certificate != first]
         while not is_root(path[-1]):
@@ -74,7 +74,7 @@ class CertificateChain:
 
 
 def is_root(certificate: x509.Certificate) -> bool:
-    """Whether it is self-signed."""
+    """Return whether it is self-signed."""
     return is_issued_by(certificate, certificate)
 
 

@@ -31,7 +31,7 @@ class AllKeys:
 
     @property
     def gap(self) -> Doubt | None:
-        """Which keys are missing, and how to list them; None if the listing is enough, or one user was chosen."""
+        """Say which keys are missing, and how to list them; None if the listing is enough, or one user was chosen."""
         if self.inventory.gap:
             return Doubt(self.inventory.gap, UNREADABLE_FIX)
         if self.scope is None or self.scope.is_enough or self.replica.user:

@@ -89,7 +89,7 @@ class TokenInputs(Inputs):
 
     @classmethod
     def at(cls, stored: Mapping[str, str], end: str = "on") -> Self:
-        """The token at one end of a step."""
+        """Return the token at one end of a step."""
         names = {end: "name"} | {
             f"{end}_{field}": field for field in ("cluster", "token", "user", "chosen_user", "client")
         }
@@ -207,7 +207,7 @@ def value_as_text(name: str, value: object) -> str:
 
 
 def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[str, bool | bytes]:
-    """Those of the wanted attributes that belong to this half of a pair."""
+    """Return the wanted attributes that belong to this half of a pair."""
     is_public = half.identity.object_class is ObjectClass.PUBLIC
     public_uses = POSSIBLE_USES[ObjectClass.PUBLIC]
     of_both_halves = ("label", "id", "modifiable", "copyable", "destroyable")
@@ -283,7 +283,7 @@ def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
 
 
 def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAccess) -> Step:
-    """A step that creates the replacement of a key; `token` are the inputs that identify its token."""
+    """Return a step that creates the replacement of a key; `token` are the inputs that identify its token."""
     labels = text(spec.label)
     if spec.public_label:
         labels += f" and its public key {text(spec.public_label)}"
@@ -317,7 +317,7 @@ def access_of_step(step: Step) -> KeyAccess:
 
 
 def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:
-    """The key specification in a step's inputs."""
+    """Return the key specification in a step's inputs."""
     new = _NewKeyInputs.of(inputs)
     return KeySpec(
         kind=new.kind,
@@ -331,7 +331,7 @@ def spec_of_inputs(inputs: Mapping[str, str]) -> KeySpec:
 
 
 def new_identities(spec: KeySpec) -> tuple[Identity, ...]:
-    """The identities of the new objects."""
+    """Return the identities of the new objects."""
     if spec.kind not in PAIRED:
         return (Identity(ObjectClass.SECRET, spec.key_id, spec.label),)
     public = Identity(ObjectClass.PUBLIC, spec.key_id, spec.public_label or spec.label)

@@ -51,7 +51,7 @@ def check_kind_takes_quorum(kind: KeyKind) -> None:
 
 
 def generate_words(spec: KeySpec, access: KeyAccess) -> list[str]:
-    """The words after `key` that generate a key or pair.
+    """Return the words after `key` that generate a key or pair.
 
     Raises:
         UsageError: The key cannot be created in this way.

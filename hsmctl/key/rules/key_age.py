@@ -132,7 +132,7 @@ def ages_of(keys: Sequence[Key], origins: KeyOrigins, now: datetime) -> dict[Key
 
 
 def has_no_date(doubt: Doubt) -> bool:
-    """Whether a key's age is unknown for lack of a record, and not because something failed."""
+    """Return whether a key's age is unknown for lack of a record, and not because something failed."""
     return doubt in (_UNKNOWN, _TOO_SHORT)
 
 
@@ -143,7 +143,7 @@ def age_check(
     now: datetime,
     cluster_created: datetime | None,
 ) -> RuleCheck:
-    """How to check KY-07."""
+    """Return how to check KY-07."""
     identity_counts = Counter(key.identity for key in keys)
 
     def result_of(key: Key) -> RuleCheckResult:

@@ -17,7 +17,7 @@ from hsmctl.token.rules.key_pairs import HALF_IN_LABEL
 def labels_of_uneven_keys(
     cluster_id: str, new: Sequence[Identity], reports: Iterable[ReportedKey], own: Collection[str] = ()
 ) -> tuple[Precondition, ...]:
-    """A failed check for each label of the `new` objects that belongs to a key which not every HSM has.
+    """Return a failed check for each label of the `new` objects that belongs to a key which not every HSM has.
 
     The keys with the `own` references do not count. Keys that every HSM has are found on the token.
     """
@@ -35,7 +35,7 @@ def labels_of_uneven_keys(
 
 
 def kept_label(label: str, why: str, fix: str) -> Precondition:
-    """The failed check of a label that a missing key keeps."""
+    """Return the failed check of a label that a missing key keeps."""
     return Precondition(
         what=f"no missing key has the label {label}",
         problem=f"label {label} is in use by a missing key",
@@ -48,14 +48,14 @@ def kept_label(label: str, why: str, fix: str) -> Precondition:
 
 
 def _clashes(new: Identity, holder: Identity) -> bool:
-    """Whether two keys would have one label. The first half of a pair may still be on its way to the other HSMs."""
+    """Return whether two keys would have one label. The first half of a pair may not have reached every HSM yet."""
     are_halves = {new.object_class, holder.object_class} == {ObjectClass.PRIVATE, ObjectClass.PUBLIC}
     is_same_pair = are_halves and new.key_id == holder.key_id
     return bool(new.label) and new.label == holder.label and not is_same_pair
 
 
 def public_label_like(private: bytes, public: bytes, new_private: bytes) -> bytes:
-    """The label that goes with `new_private` as `public` goes with `private`; two labels never become one."""
+    """Return the label that goes with `new_private` as `public` goes with `private`; two labels never become one."""
     if private == public or not private:
         return new_private
     stem = commonprefix([private, public]) or b""  # noqa: RUF071 - labels are no paths

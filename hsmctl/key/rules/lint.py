@@ -88,7 +88,7 @@ class RuleResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WaivedKeys:
-    """A violation, or a reason why keys could not be checked, that a waiver accepts."""
+    """Holds a violation, or a reason why keys could not be checked, that a waiver accepts."""
 
     rule_id: str
     says: str
@@ -122,7 +122,7 @@ def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> Lint
     checks = {rule: check for rule, check in _applicable_checks(keys, wanted, records).items() if rule in wanted.rules}
     outcomes = list(_results(keys, checks, wanted))
     findings = _violations(keys, outcomes)
-    unjudged = tuple(_unjudged(outcomes))
+    unjudged = tuple(_unjudged_keys(outcomes))
     class_counts = Counter(key.identity.object_class for key in keys)
     key_counts = {
         rule: sum(class_counts[object_class] for object_class in check.classes) for rule, check in checks.items()
@@ -142,7 +142,7 @@ def judge(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> Lint
 
 
 def with_counts(judged: RuleResult, findings: Sequence[Violation], unjudged: Sequence[Unjudged]) -> RuleResult:
-    """The result of a rule with its number of violations and of keys that could not be checked."""
+    """Return the result of a rule with its number of violations and of keys that could not be checked."""
     return replace(
         judged,
         broken=sum(finding.rule is judged.rule for finding in findings),
@@ -151,7 +151,7 @@ def with_counts(judged: RuleResult, findings: Sequence[Violation], unjudged: Seq
 
 
 def _applicable_checks(keys: Sequence[Key], wanted: LintOptions, records: KeyRecords) -> dict[str, RuleCheck]:
-    """How to check each rule that applies here."""
+    """Return how to check each rule that applies here."""
     checks = {
         **RULE_CHECKS,
         "KY-07": age_check(records.births, keys, wanted.periods, records.now, records.cluster_created),
@@ -174,7 +174,7 @@ def _results(keys: Sequence[Key], checks: Mapping[str, RuleCheck], wanted: LintO
 
 
 def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Violation, ...]:
-    """Violations, the most severe first. A public key is left out if its private key has the same violation.
+    """Return the violations, worst first, without those of a public key that its private key has too.
 
     `keys` are all that were listed: they decide how exactly a key must be named.
     """
@@ -193,7 +193,7 @@ def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Viol
             fingerprint=fingerprints.get((key.identity, key.material), ""),
         )
         for rule, key, outcome in broken
-        if (rule.rule_id, _private(key), key.owner) not in violated
+        if (rule.rule_id, _private_identity(key), key.owner) not in violated
     )
     return tuple(sorted(violations, key=_most_severe_first))
 
@@ -203,8 +203,8 @@ def _most_severe_first(violation: Violation) -> tuple[int, str, Identity]:
     return list(Severity).index(rule.severity), rule.rule_id, violation.key.identity
 
 
-def _unjudged(outcomes: Sequence[_Outcome]) -> Iterator[Unjudged]:
-    """Keys that could not be checked, grouped by reason."""
+def _unjudged_keys(outcomes: Sequence[_Outcome]) -> Iterator[Unjudged]:
+    """Yield the keys that could not be checked, grouped by reason."""
     keys_by_reason: dict[tuple[str, Doubt], list[Key]] = defaultdict(list)
     for rule, key, doubt in outcomes:
         if isinstance(doubt, Doubt):
@@ -213,8 +213,8 @@ def _unjudged(outcomes: Sequence[_Outcome]) -> Iterator[Unjudged]:
         yield Unjudged(rule=RULES[rule_id], doubt=doubt, keys=tuple(sorted(keys, key=lambda key: key.identity.key_id)))
 
 
-def _private(key: Key) -> Identity | None:
-    """The identity of a public key's private key."""
+def _private_identity(key: Key) -> Identity | None:
+    """Return the identity of a public key's private key."""
     if key.identity.object_class is not ObjectClass.PUBLIC:
         return None
     return key.identity._replace(object_class=ObjectClass.PRIVATE)

@@ -15,12 +15,12 @@ from hsmctl.token.rules.key import Key, text
 
 
 def key_name(key: Key) -> str:
-    """What a waiver and a finding of the posture check call a key."""
+    """Return what a waiver and a finding of the posture check call a key."""
     return text(key.identity.label) or key.identity.key_id.hex()
 
 
 def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str], today: date) -> LintResult:
-    """The result with the accepted findings under `waived`; `place_names` are those of the cluster or token."""
+    """Return the result with the accepted findings under `waived`; `place_names` are those of the cluster or token."""
     if not waivers:
         return result
     names_by_finding: dict[tuple[str, str, Waiver], list[str]] = defaultdict(list)

@@ -20,7 +20,7 @@ SAME_USERS = "rotated-key-users"
 
 @dataclass(frozen=True, kw_only=True)
 class FreeLabelsInputs(Inputs):
-    """The labels that the old key is to get, in hex; the first renaming of a rotation has them."""
+    """Holds the labels that the old key is to get, in hex, for the first renaming of a rotation."""
 
     free_labels: tuple[str, ...] = ()
 
@@ -66,7 +66,7 @@ def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
 
 
 def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) -> Precondition:
-    """Every user of the old key has the new one: the old key can have been shared since the plan was made."""
+    """Check that every user of the old key has the new one; it may have been shared since the plan was made."""
     with_new_key = {*new.owners, *(user for user, coverage in new.shared.items() if coverage == FULL)}
     left_out = sorted({*old.owners, *old.shared} - with_new_key)
     return replace(

@@ -57,7 +57,7 @@ def _no_gate(*_: object) -> AbstractContextManager[None]:
 
 
 class StartedLibrary(NamedTuple):
-    """A conversation before its login. CloudHSM's library has connected to the HSMs by then."""
+    """Holds a conversation before its login. CloudHSM's library has connected to the HSMs by then."""
 
     token: Token
     replica: Replica
@@ -114,7 +114,7 @@ class Tokens:
 
     @contextmanager
     def open(self, replica: Replica, login: Login, deadline: float) -> Iterator[Token]:
-        """A conversation with the replica; it ends when the context does.
+        """Open a conversation with the replica for the duration of the `with` block.
 
         `deadline` is a point on the monotonic clock after which every answer is given up.
 
@@ -147,7 +147,7 @@ class Tokens:
 
     @contextmanager
     def _conversation(self, setup: LibrarySetup, address: TokenAddress, user: str, deadline: float) -> Iterator[Token]:
-        """A conversation before its login."""
+        """Start a conversation with the agent, without logging in."""
         with _errors_translated(setup.replica.name):
             channel = self._channel(address, setup.replica.cluster_id, deadline)
         with closing(channel):
@@ -200,7 +200,7 @@ class Tokens:
 
 
 def _requested_token(address: TokenAddress) -> Mapping[str, str | int]:
-    """Which token of a library to use; a lab HSM has one token for each user."""
+    """Return which token of a library to use; a lab HSM has one token for each user."""
     match address:
         case ModuleAddress():
             return address.token
@@ -246,7 +246,7 @@ class Token:
                 )
 
     def slots(self) -> list[SlotInfo]:
-        """The library's slots; this needs no login."""
+        """Return the library's slots; this needs no login."""
         return [SlotInfo(*slot) for slot in self._request("slots", {})["slots"]]
 
     def log_in(self, user: str, password: Secret, token: Mapping[str, str | int]) -> None:
@@ -271,7 +271,7 @@ class Token:
         self._request("ping", {})
 
     def inventory(self, *, skip_unreadable: bool = False) -> Inventory:
-        """Every token object the user may see, in one bulk pass.
+        """List every token object that the user may see, in one bulk pass.
 
         With `skip_unreadable`, objects that the library refuses to read are only counted, unless that is all of them.
 
@@ -284,7 +284,7 @@ class Token:
     def prove(
         self, nonce: bytes, only: Collection[Identity] | None = None, per_second: float | None = None
     ) -> Inventory:
-        """The inventory with a proof of every object: keys are used, each at most once.
+        """Return the inventory with a proof of every object: keys are used, each at most once.
 
         Args:
             nonce: of this run, 32 bytes.
@@ -301,7 +301,7 @@ class Token:
         return self._list("prove", {"nonce": nonce.hex(), "only": names, "per_second": per_second})
 
     def generate(self, spec: KeySpec) -> tuple[Key, ...]:
-        """The new objects, as the token lists them afterwards: one secret key, or the private and the public half."""
+        """Generate a secret key or a pair, and return the new objects as the token lists them afterwards."""
         wanted = {
             "kind": spec.kind,
             "size": spec.size,
@@ -312,15 +312,15 @@ class Token:
         }
         if spec.public_label:
             wanted["public_label"] = spec.public_label.hex()
-        with self._availability_checked("generate", wanted), self._closing_after_errors():
+        with self._guard_availability("generate", wanted), self._closing_after_errors():
             return parse_keys(next(self._replies("generate", wanted)), self._vendor)
 
     def _request(self, op: str, args: Mapping[str, object]) -> Mapping[str, Any]:
-        """The single reply to a request. If the HSM is busy, requests that change nothing are repeated."""
+        """Send a request and return its single reply. If the HSM is busy, one that changes nothing is repeated."""
         for pause in (*_PAUSES, None):
             began = time.monotonic()
             try:
-                with self._availability_checked(op, args), self._closing_after_errors():
+                with self._guard_availability(op, args), self._closing_after_errors():
                     return next(self._replies(op, args))
             except Unreachable as error:
                 if op not in _CHANGING or args.get("value"):  # a derived value is not stored
@@ -336,8 +336,8 @@ class Token:
         raise AssertionError("the last attempt returns or raises")
 
     @contextmanager
-    def _availability_checked(self, op: str, args: Mapping[str, Any]) -> Iterator[None]:
-        """Around a request that the key availability check may hold up: refuse at once what it would refuse late.
+    def _guard_availability(self, op: str, args: Mapping[str, Any]) -> Iterator[None]:
+        """Refuse at once a request that the key availability check would hold up and then refuse.
 
         Raises:
             DeviceError: The cluster has one HSM.
@@ -357,12 +357,12 @@ class Token:
             raise
 
     def _parse_keys(self, reply: Mapping[str, Any]) -> tuple[Key, ...]:
-        """The keys in a reply."""
+        """Return the keys in a reply."""
         with self._closing_after_errors():
             return parse_keys(reply, self._vendor)
 
     def _list(self, op: str, args: Mapping[str, object]) -> Inventory:
-        """A listing, which arrives in several replies."""
+        """Request a listing, and collect it from its several replies."""
         taken_at = self._clock.now()
         keys: list[Key] = []
         unreadable: list[str] = []
@@ -397,7 +397,7 @@ class Token:
             raise
 
     def _replies(self, op: str, args: Mapping[str, object]) -> Iterator[Mapping[str, Any]]:
-        """The `ok` values of all replies to one request; the caller must read every one."""
+        """Yield the `ok` values of all replies to one request; the caller must read every one."""
         self._asked += 1
         left = max(0, int((self._deadline - time.monotonic()) * 1000))
         write_frame(self._channel.write, {"id": self._asked, "op": op, "args": args, "deadline_ms": left})
@@ -419,13 +419,13 @@ class Token:
                     raise Malformed("the reply belongs to a different request")
 
     def _package_error(self, why: str) -> UsageError:
-        """The error of a client host without python-pkcs11. Nothing was changed."""
+        """Return the error of a client host without python-pkcs11. Nothing was changed."""
         address = parse_address(self._replica.address)
         host = address.host if isinstance(address, RemoteAddress) else self._name
         return UsageError(f"{host} can only list and compare keys", printable(why), install_packages_command(host))
 
     def _library_output(self) -> list[str]:
-        """The lines that the library wrote since the last reply; they are logged too."""
+        """Return the lines that the library wrote since the last reply; they are logged too."""
         lines = library_lines(redact(self._channel.error_output()))
         for line in lines:
             _logger.debug("the library of %s says: %s", self._name, line)

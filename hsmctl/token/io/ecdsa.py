@@ -30,7 +30,7 @@ class SignatureVerifier:
     """Verifies ECDSA signatures and reads certificates."""
 
     def fits(self, curve: str, point: bytes, digest: bytes, signature: bytes) -> bool:
-        """Whether a digest has this ECDSA signature by the private half of a point, both as PKCS#11 writes them."""
+        """Verify the ECDSA signature of a digest against a point, both as PKCS#11 writes them."""
         half = len(signature) // 2
         try:
             _public_key(curve, point).verify(

@@ -72,12 +72,12 @@ def signing_algorithms(key: Key) -> tuple[str, ...]:
 
 
 def fitting_hash(curve: str | None) -> str:
-    """The usual hash of a key: SHA-256, unless its curve is stronger."""
+    """Return the usual hash of a key: SHA-256, unless its curve is stronger."""
     return {"P-384": "sha384", "P-521": "sha512"}.get(curve or "", "sha256")
 
 
 def is_weak_hash(key: Key, digest: str) -> bool:
-    """Whether a hash is weaker than an EC key; in FIPS mode, Client SDK 5.16 and newer then refuse to sign."""
+    """Return whether a hash is weaker than an EC key; in FIPS mode, Client SDK 5.16 and newer then refuse to sign."""
     if key.key_type != "EC" or not digest:
         return False
     needed_bytes = min(ORDER_BYTES.get(key.curve or "", 32), 64)
@@ -188,7 +188,7 @@ def cbc_decrypted(parts: Iterable[bytes], iv: bytes, once: Piece) -> Iterator[by
             )
         data = once(piece, Mechanism(name="AES_CBC", iv=iv))
         iv = piece[-BLOCK:]
-        yield _unpadded(data) if last else data
+        yield _remove_padding(data) if last else data
 
 
 def ctr_crypted(parts: Iterable[bytes], counter: bytes, once: Piece) -> Iterator[bytes]:
@@ -208,7 +208,7 @@ def new_iv(algorithm: str) -> bytes:
     return secrets.token_bytes(BLOCK)
 
 
-def _unpadded(data: bytes) -> bytes:
+def _remove_padding(data: bytes) -> bytes:
     fill = data[-1]
     if not 1 <= fill <= BLOCK or data[-fill:] != bytes([fill]) * fill:
         raise Conflict(

@@ -255,10 +255,10 @@ def text(raw: bytes) -> str:
     decoded = raw.decode("utf-8", errors="surrogateescape")
     if decoded.isprintable():
         return decoded
-    return "".join(char if char.isprintable() else _escaped(char) for char in decoded)
+    return "".join(char if char.isprintable() else _escape_character(char) for char in decoded)
 
 
-def _escaped(char: str) -> str:
+def _escape_character(char: str) -> str:
     """The bytes of a character that cannot be printed, as escape sequences."""
     return "".join(f"\\x{byte:02x}" for byte in char.encode("utf-8", errors="surrogateescape"))
 

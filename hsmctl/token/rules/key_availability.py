@@ -19,7 +19,7 @@ class KeyUnavailable(Conflict):
 
     @property
     def reference(self) -> str:
-        """The key that the message names, as cloudhsm-cli writes references; one wording names none."""
+        """Return the key that the message names, as cloudhsm-cli writes references; one wording names none."""
         match = re.search(r"Key (0x[0-9a-fA-F]{1,16}|[0-9]{1,20}) does not meet", self.why)
         if match is None:
             return ""

@@ -119,7 +119,7 @@ def _check_value(key: Key) -> bytes:
 
 
 def _label_stem(key: Key) -> Hashable:
-    """The label without the word for its half; keys with an id are not joined by that."""
+    """Return the label without the word for its half; keys with an id are not joined by that."""
     stem = b"" if key.identity.key_id else HALF_IN_LABEL.sub(b"", key.identity.label.lower())
     return tuple(re.findall(rb"[^-_:. ]+", stem))
 

@@ -86,7 +86,7 @@ def possible_uses(key_type: str, object_class: ObjectClass) -> tuple[str, ...]:
 
 
 def purposes_of(kind: KeyKind) -> tuple[Purpose, ...]:
-    """The purposes that fit a key type, the default first."""
+    """Return the purposes that fit a key type, the default first."""
     default = _DEFAULTS.get(kind, Purpose.SIGN)
     return default, *(
         purpose for purpose in Purpose if kind in _KINDS[purpose] and purpose not in (default, *USE_WORDS)
@@ -116,7 +116,7 @@ def attributes_for(
     uses = {} if purpose is None and tells else _USES[purpose or _DEFAULTS.get(kind, Purpose.SIGN)]
     found = {half: dict.fromkeys(uses.get(half, ()), True) for half in halves}
     for name, value in (named or {}).items():
-        half, attribute = _placed(name, halves)
+        half, attribute = _half_and_attribute(name, halves)
         found[half][attribute] = value
     return found
 
@@ -196,7 +196,7 @@ def parse_attributes(words: Iterable[str]) -> dict[str, bool]:
     return found
 
 
-def _placed(name: str, halves: tuple[str, ...]) -> tuple[str, str]:
+def _half_and_attribute(name: str, halves: tuple[str, ...]) -> tuple[str, str]:
     """The half that an attribute belongs to, and its name."""
     half, _, attribute = name.rpartition(".")
     if half and half not in halves:

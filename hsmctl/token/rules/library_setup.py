@@ -58,7 +58,7 @@ def only_slot(replica: Replica, slots: Sequence[SlotInfo]) -> SlotInfo:
     """
     if len(slots) == 1:
         return slots[0]
-    why = f"configured for this cluster alone, the library should have one slot, but it has: {_listed(slots)}"
+    why = f"configured for this cluster alone, the library should have one slot, but it has: {_slots_text(slots)}"
     fix = "use a client host whose library has only this cluster, or run there: configure-pkcs11 remove-cluster"
     raise Unreachable(f"cannot tell which slot is that of {_cluster_id(replica)}", why, fix)
 
@@ -77,15 +77,15 @@ def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Seque
     if not replica.cluster_id:
         fix = "if the entry is for another cluster, say so: " + set_token_cluster(replica.name)
     if all(slot.slot_id != slot_id for slot in slots):
-        raise Unreachable(what, f"the library has no slot {slot_id}, only: {_listed(slots)}", fix)
+        raise Unreachable(what, f"the library has no slot {slot_id}, only: {_slots_text(slots)}", fix)
     alike = [slot for slot in slots if (slot.label, slot.serial) == (own.label, own.serial)]
     if alike and all(slot.slot_id != slot_id for slot in alike):
-        raise Unreachable(what, f"slot {slot_id} is another cluster's; this one has {_listed(alike)}", fix)
+        raise Unreachable(what, f"slot {slot_id} is another cluster's; this one has {_slots_text(alike)}", fix)
 
 
 def _cluster_id(replica: Replica) -> str:
     return replica.cluster_id or replica.expected_cluster
 
 
-def _listed(slots: Sequence[SlotInfo]) -> str:
+def _slots_text(slots: Sequence[SlotInfo]) -> str:
     return ", ".join(map(str, slots)) or "none"

@@ -230,7 +230,7 @@ class _SignatureVerification:
         for point in self._candidates(key.identity):
             if self._fits(key.curve, point, digest, key.proof.value):
                 self._fitted.add(key.identity)
-                return self._proved(key, key.proof, point)
+                return self._with_digest_proof(key, key.proof, point)
         return key
 
     def conclude(self, key: Key) -> Key:
@@ -241,7 +241,7 @@ class _SignatureVerification:
             case Proof(kind=ProofKind.PUBLIC | ProofKind.CERTIFICATE):
                 return key.answering(None)
             case Proof(kind=ProofKind.SIGNATURE, value=signature) as proof if key.identity in self._fitted:
-                return self._proved(key, proof, signature)
+                return self._with_digest_proof(key, proof, signature)
             case Proof(kind=ProofKind.SIGNATURE):
                 seen = (
                     "its signature matches no public key" if self._candidates(key.identity) else "it has no public key"
@@ -253,6 +253,6 @@ class _SignatureVerification:
         """The public points that may belong to a private key, the most likely first."""
         return list(dict.fromkeys(point for name in _match_keys(identity) for point in self._halves.get(name, ())))
 
-    def _proved(self, key: Key, proof: Proof, output: bytes) -> Key:
+    def _with_digest_proof(self, key: Key, proof: Proof, output: bytes) -> Key:
         digest = hmac.digest(self._nonce, output, "sha256")
         return key.answering(Proof(ProofKind.DIGEST, digest, proof.how))
