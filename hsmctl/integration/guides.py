@@ -25,7 +25,7 @@ class IntegrationGuides(Service):
     def guide(
         self, product: str, cluster: Cluster, given: GuideValues, password_file: str
     ) -> tuple[tuple[GuideStep, ...], tuple[Finding, ...]]:
-        """The steps, and the state of the cluster, the crypto user and the keys."""
+        """Return the steps, and the state of the cluster, the crypto user and the keys."""
         context = self.connection.context_of(cluster)
         token = next((each for each in context.tokens if each.cluster == cluster.cluster_id), None)
         values = replace(

@@ -74,15 +74,15 @@ class KeyPlanner:
             UsageError: the options name no keys that go together.
             Conflict: a key is missing or cannot be used, or a certificate is another key's.
         """
-        named = [self._named(integration, name) for name in self.options.keys]
-        keys = [*named, *(self._generated(integration, kind) for kind in self.options.generate)]
-        keys = keys or [self._kept(key) for key in integration.keys]
+        named = [self._find_key(integration, name) for name in self.options.keys]
+        keys = [*named, *(self._new_or_existing_key(integration, kind) for kind in self.options.generate)]
+        keys = keys or [self._require_listed_key(key) for key in integration.keys]
         for key in keys:
             check_form("key label", key.label)
             check_algorithm(integration.library, key.label, key.algorithm)
         if integration.product in CERTIFIED:
             _check_together(integration, keys)
-            keys = [self._certified(integration, key) for key in keys]
+            keys = [self._with_certificate(integration, key) for key in keys]
         return replace(integration, keys=tuple(keys))
 
     def preconditions(self, integration: Integration) -> Iterator[Precondition]:
@@ -124,30 +124,30 @@ class KeyPlanner:
                 says = f"store the certificate of {key.label} with the key, replacing any with the same label and id"
                 yield Step(action=IntegrationAction.STORE_CERTIFICATE, says=says, inputs=inputs)
 
-    def _named(self, integration: Integration, name: str) -> ServiceKey:
+    def _find_key(self, integration: Integration, name: str) -> ServiceKey:
         classes = (ObjectClass.PRIVATE, ObjectClass.SECRET)[: 2 if integration.product is Product.PKCS11 else 1]
         listed = list(self.hsm.listed.values())
         return _service_key(choose(self.hsm.key_name(name), listed, classes, self.hsm.replicas[0].name))
 
-    def _kept(self, key: ServiceKey) -> ServiceKey:
+    def _require_listed_key(self, key: ServiceKey) -> ServiceKey:
         if key.identity not in self.hsm.listed:
             why = "it was deleted or renamed, or belongs to another crypto user"
             raise Conflict(f"the key {key.label} is missing", why, "--key KEY, or --generate TYPE")
         return key
 
-    def _generated(self, integration: Integration, kind: str) -> ServiceKey:
-        """A new key; or the one that an earlier run created, so that the same command can be repeated."""
+    def _new_or_existing_key(self, integration: Integration, kind: str) -> ServiceKey:
+        """Return a new key; or the one that an earlier run created, so that the same command can be repeated."""
         label = f"{integration.name}-{kind}"
         if all(identity.label != label.encode() for identity in self.hsm.listed):
             key = ServiceKey(label=label, key_id=secrets.token_hex(8), algorithm=KEY_TYPES[kind])
             self.hsm.check_label(key)
             return key
-        key = self._named(integration, label)
+        key = self._find_key(integration, label)
         if key.algorithm != KEY_TYPES[kind]:
             raise Conflict(f"label {label} is already in use", f"that key is {key.algorithm}", "name a key with --key")
         return key
 
-    def _certified(self, integration: Integration, key: ServiceKey) -> ServiceKey:
+    def _with_certificate(self, integration: Integration, key: ServiceKey) -> ServiceKey:
         source = self.options.certificates
         installed = next((each for each in integration.keys if each.identity == key.identity), key)
         if source.files:

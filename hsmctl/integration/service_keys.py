@@ -202,12 +202,12 @@ class ServiceKeys:
     def references(self, keys: Sequence[ServiceKey]) -> dict[str, str]:
         """The reference PEM file of each key, by its kind; raises Conflict unless each is listed once."""
         with self._session() as (session, _):
-            return {key.kind: session.reference_pem(_only(key, _reported(session, key.identity))) for key in keys}
+            return {key.kind: session.reference_pem(_only(key, _reported_keys(session, key.identity))) for key in keys}
 
     def _coverage(self, identities: Sequence[Identity]) -> list[Finding]:
         members = self.connection.account.cluster(self.replicas[0].cluster_id).member_count
         with self._session() as (session, connected):
-            return [coverage_finding(key, _reported(session, key), connected, members) for key in identities]
+            return [coverage_finding(key, _reported_keys(session, key), connected, members) for key in identities]
 
     @contextmanager
     def _session(self) -> Iterator[tuple[CliSession, int]]:
@@ -222,7 +222,7 @@ class ServiceKeys:
         return self.connection.as_user(self.login)
 
 
-def _reported(session: CliSession, identity: Identity) -> Sequence[ReportedKey]:
+def _reported_keys(session: CliSession, identity: Identity) -> Sequence[ReportedKey]:
     by_id = {"id": f"0x{identity.key_id.hex()}"} if identity.key_id else {}
     return session.keys({"label": text(identity.label), "class": identity.object_class, **by_id})[0]
 

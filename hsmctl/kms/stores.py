@@ -222,7 +222,7 @@ class KeyStores(Service):
             ),
             KmsAction.CREATE_STORE: Runner(
                 partial(self._create, passwords),
-                self._created,
+                self._find_creation,
                 late=self.connection.grace_time,
                 uses=_password_uses,
                 secrets=self._password_secrets,
@@ -238,7 +238,7 @@ class KeyStores(Service):
                 self._disconnect, lambda step, _: self._is(step, DISCONNECTING, DISCONNECTED)
             ),
             KmsAction.WAIT_STORE: Runner(self._wait),
-            KmsAction.DELETE_STORE: Runner(self._delete, self._deleted),
+            KmsAction.DELETE_STORE: Runner(self._delete, self._find_deletion),
         }
 
     def read_state(self, before: Precondition, _: StepResults) -> Precondition:
@@ -402,7 +402,7 @@ class KeyStores(Service):
         return {}
 
     def _next_password(self, cluster_id: str, renewed: PasswordStorage | None) -> Wait[Secret]:
-        """The password for kmsuser, saved first if the context stores it."""
+        """Return the password for kmsuser, saved first if the context stores it."""
         if renewed:
             rotation = self.use(PasswordRotation)
             cluster = self.account.cluster(cluster_id)
@@ -445,7 +445,7 @@ class KeyStores(Service):
         password = yield from self._password(passwords, step)
         return _new_store(new.name, self._changes.create(new.name, cluster_id, new.anchor, password))
 
-    def _created(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_creation(self, step: Step, _: StepResults) -> StepResults | None:
         wanted = NewStoreInputs.of(step.inputs).name, AdminAccess.of(step.inputs).cluster_id
         found = (store for store in self.use(AwsKeyStores).all() if (store.name, store.cluster_id) == wanted)
         return next((_new_store(store.name, store.store_id) for store in found), None)
@@ -493,7 +493,7 @@ class KeyStores(Service):
         self._changes.delete(_store_id(step))
         return {}
 
-    def _deleted(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
         return None if any(store.store_id == _store_id(step) for store in self.use(AwsKeyStores).all()) else {}
 
     def _is(self, step: Step, *states: str) -> StepResults | None:

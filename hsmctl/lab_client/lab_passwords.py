@@ -11,7 +11,7 @@ class LabPasswords(Service):
     """Finds them in the lab's folder."""
 
     def source(self, cluster_id: str, user: str) -> Source | None:
-        """The file with a user's password; None if there is none, or the password was changed or refused since."""
+        """Return the file with a user's password; None if there is none, or it was changed or refused since."""
         user = user.lower()
         path = self.connection.settings.lab_home / "secrets" / user
         if not (user.isidentifier() and path.is_file()):

@@ -37,7 +37,7 @@ class AdmittedHost:
 
     @property
     def has_plain_name(self) -> bool:
-        """Whether its Name tag can be the name of a client."""
+        """Return whether its Name tag can be the name of a client."""
         return self.name != LOCAL and bool(_PLAIN_NAME.fullmatch(self.name))
 
 
@@ -45,7 +45,7 @@ class AdmittedHosts(Service):
     """Finds them as `net exposure` does."""
 
     def find(self, cluster: Cluster) -> tuple[list[AdmittedHost], list[str]]:
-        """The instances, members of the admitted groups first, and what could not be read.
+        """Return the instances, members of the admitted groups first, and what could not be read.
 
         Raises:
             HsmctlError: the credentials are not accepted.
@@ -59,7 +59,7 @@ class AdmittedHosts(Service):
     def behind(
         self, cluster: Cluster, exposure: Exposure, collection: Collection, registered: Registered
     ) -> tuple[list[AdmittedHost], list[str]]:
-        """The unregistered instances behind the sources of an exposure, and what could not be read."""
+        """Return the unregistered instances behind the sources of an exposure, and what could not be read."""
         sources = [access.source for access in exposure.opened]
         unread = [f"{hole.action}: {hole.why}" for hole in collection.holes]
         known = collection.snapshot.interfaces or {}
@@ -87,7 +87,7 @@ class AdmittedHosts(Service):
     def _in_ranges(
         self, region: str, sources: Iterable[AccessSource], unread: list[str]
     ) -> Iterator[tuple[AccessSource, Interface]]:
-        """The interfaces whose addresses are admitted, each after its range."""
+        """Yield the interfaces whose addresses are admitted, each after its range."""
         ranges = [source for source in sources if source.kind is AccessSourceKind.RANGE and source.place]
         if not ranges:
             return

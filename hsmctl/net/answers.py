@@ -114,7 +114,7 @@ class CollectedAnswers:
             else:
                 self._answers[query] = outcome.value
         self._drop_failed_accounts()
-        self._shared_answers.update(self._answered())
+        self._shared_answers.update(self._answered_queries())
 
     def take_early_answers(self, objects: set[NeededObject]) -> None:
         """Begin with these objects if `ask_ahead` has requested them, which costs no round."""
@@ -136,11 +136,16 @@ class CollectedAnswers:
 
     def rows(self, kind: NetworkKind) -> Iterator[tuple[str, JsonObject]]:
         """The rows of a kind, each with its region."""
-        return ((query.region, row) for query, answer in self._answered() if query.kind is kind for row in answer.rows)
+        return (
+            (query.region, row)
+            for query, answer in self._answered_queries()
+            if query.kind is kind
+            for row in answer.rows
+        )
 
     def times(self) -> list[datetime]:
         """The times of the answers, oldest first."""
-        return sorted(answer.fetched_at for _, answer in self._answered())
+        return sorted(answer.fetched_at for _, answer in self._answered_queries())
 
     def holes(self) -> Iterator[MissingData]:
         """The queries without an answer."""
@@ -158,7 +163,7 @@ class CollectedAnswers:
     def sections(self) -> dict[str, object]:
         """The snapshot so far; a section is null if nothing was requested or a query failed."""
         sections = {str(kind): self._section(kind) for kind in NetworkKind}
-        other_accounts = sorted({query.account for query, _ in self._answered() if query.account})
+        other_accounts = sorted({query.account for query, _ in self._answered_queries() if query.account})
         if other_accounts or self._failures:
             sections[ACCESS_SECTION] = {"read": other_accounts, "failed": dict(self._failures)}
         return sections
@@ -193,7 +198,7 @@ class CollectedAnswers:
                 rows_by_id[object_id] = _relevant_values(kind, answer.rows)
         return rows_by_id or None
 
-    def _answered(self) -> Iterator[tuple[NetworkQuery, NetworkAnswer]]:
+    def _answered_queries(self) -> Iterator[tuple[NetworkQuery, NetworkAnswer]]:
         return ((query, answer) for query, answer in self._answers.items() if isinstance(answer, NetworkAnswer))
 
 

@@ -26,7 +26,7 @@ _HIDING_LINKS = (FindingCode.CROSS_ACCOUNT_OPAQUE, FindingCode.PERMISSION_GAP, F
 
 
 def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tuple[Link, ...]]:
-    """The links of each client by its id or address; `pairs` are the answers to the inquiry."""
+    """Return the links of each client by its id or address; `pairs` are the answers to the inquiry."""
     links_by_client = {}
     for client in inquiry.clients:
         own_pairs = [pair for pair in pairs if pair.client == client.name]

@@ -139,7 +139,7 @@ class NeededObjects:
 
 
 def client_objects(clients: Iterable[Client], region: str) -> set[NeededObject]:
-    """What says where clients are: their interfaces or, for an address, the interface that has it."""
+    """Return what says where clients are: their interfaces or, for an address, the interface that has it."""
     objects = set()
     for client in clients:
         value = str(client.address) if client.kind is ClientKind.IP else client.name

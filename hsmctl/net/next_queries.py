@@ -26,7 +26,7 @@ from hsmctl.net.rules.transit_gateway import choose_route as choose_transit_rout
 
 
 def needed_objects(ends: Endpoints, answers: AnswersSoFar) -> set[NeededObject]:
-    """Everything that is needed; some of it may have been requested already."""
+    """Return all network objects that the analysis needs; some may have been requested already."""
     needed = NeededObjects(answers)
     eni_ids = (hsm.eni_id for hsm in ends.hsms if hsm.eni_id)
     needed.add(NetworkKind.INTERFACES, ends.region, SelectBy.BY_ID, *eni_ids)

@@ -75,7 +75,7 @@ class NetProbes(Service):
         remember(history, cluster_id, memory, list(probes_to_store(own_results, memory.observations, now)))
 
     def recently_blocked(self, cluster_id: str) -> list[PastProbe]:
-        """The paths whose last test, not long ago, found them blocked."""
+        """Return the paths whose last test, not long ago, found them blocked."""
         now = self.clock.now()
         probes = past_probes(recall_if_readable(self.connection.history, cluster_id, now).observations)
         return [probe for probe in probes if probe.verdict is NetVerdict.BLOCKED and now - probe.at <= RECENT]

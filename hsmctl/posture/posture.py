@@ -129,7 +129,7 @@ class PostureChecks(Service):
     """The clusters of one region of a context, and its account."""
 
     def check(self, options: PostureOptions) -> PostureReport:
-        """The results of the rules, worst first; raises the errors of `read`."""
+        """Return the results of the rules, worst first; raises the errors of `read`."""
         about_account, about_clusters = self.read(options, needed_facts(options.rules))
         results = judge_account(about_account, self.context.waivers, options.rules)
         for facts in about_clusters:
@@ -157,11 +157,11 @@ class PostureChecks(Service):
         )
 
     def snapshot(self, options: PostureOptions) -> PostureSnapshot:
-        """Everything that matters for security; raises the errors of `read`."""
+        """Record everything that matters for security; this raises the errors of `read`."""
         return snapshot_of(*self.read(options, FACTS))
 
     def read(self, options: PostureOptions, needed: frozenset[str]) -> tuple[AccountFacts, tuple[ClusterFacts, ...]]:
-        """The facts of these names about the account and its clusters.
+        """Read the named facts about the account and its clusters.
 
         Raises:
             Denied: IAM does not allow cloudhsm:DescribeClusters, or the account is not the context's.
@@ -184,7 +184,7 @@ class PostureChecks(Service):
                 account=account,
                 at=now,
                 status=Ok(one),
-                **_known(ClusterFacts, {**shared, **read[one.cluster.cluster_id]}),
+                **_facts_for_class(ClusterFacts, {**shared, **read[one.cluster.cluster_id]}),
             )
             for one in statuses
         )
@@ -194,16 +194,16 @@ class PostureChecks(Service):
             at=now,
             clusters=tuple(one.cluster for one in statuses),
             hosts=self._instances,
-            **_known(AccountFacts, shared),
+            **_facts_for_class(AccountFacts, shared),
         )
         return about_account, about_clusters
 
     def _read(
         self, statuses: Sequence[ClusterStatus], needed: frozenset[str], until: float
     ) -> dict[str, dict[str, Outcome[Any]]]:
-        """The facts, by whom they are about."""
-        readers = {_ACCOUNT: self._of_account()} | {
-            one.cluster.cluster_id: self._of_cluster(one.cluster, needed, until) for one in statuses
+        """Read the facts, and group them by whom they are about."""
+        readers = {_ACCOUNT: self._account_readers()} | {
+            one.cluster.cluster_id: self._cluster_readers(one.cluster, needed, until) for one in statuses
         }
         wanted = [
             _Query(about, fact, reader)
@@ -216,8 +216,8 @@ class PostureChecks(Service):
             read[query.about][query.fact] = outcome
         return read
 
-    def _of_account(self) -> Mapping[str, Callable[[], object]]:
-        """How each fact about the account and the region is read."""
+    def _account_readers(self) -> Mapping[str, Callable[[], object]]:
+        """Return the reader of each fact about the account and the region."""
         iam = self.use(AwsAccountAccess)
         records = self.use(AwsAccountRecords)
         vpcs = self.use(AwsVpcSettings)
@@ -237,8 +237,10 @@ class PostureChecks(Service):
             "api_endpoints": vpcs.api_endpoints,
         }
 
-    def _of_cluster(self, cluster: Cluster, needed: frozenset[str], until: float) -> Mapping[str, Callable[[], object]]:
-        """How each fact about a cluster is read."""
+    def _cluster_readers(
+        self, cluster: Cluster, needed: frozenset[str], until: float
+    ) -> Mapping[str, Callable[[], object]]:
+        """Return the reader of each fact about a cluster."""
         return {
             "policies": lambda: self._policies(cluster, with_keys=KEY_COVERAGE in needed),
             "network": lambda: self._network_access(cluster),
@@ -252,7 +254,7 @@ class PostureChecks(Service):
         }
 
     def _policies(self, cluster: Cluster, *, with_keys: bool) -> CoverageReport:
-        """Keys are listed only if the stored password was accepted, or the cluster has other crypto users."""
+        """Check the policies, and list keys if the stored password was accepted or there are other crypto users."""
         checks = self.use(EvidenceChecks)
         report = checks.check_policies(cluster)
         crypto_users = [user for user in report.evidence.users or () if user.may_own_keys]
@@ -274,7 +276,7 @@ class PostureChecks(Service):
 
     @property
     def _instances(self) -> Mapping[str, str]:
-        """The names of client hosts by the ids of their instances."""
+        """Return the names of client hosts by the ids of their instances."""
         return {entry.source: entry.name for entry in self.context.clients if entry.source.startswith("i-")}
 
     def _sharing(self, cluster: Cluster) -> BackupSharing:
@@ -329,7 +331,7 @@ class PostureChecks(Service):
         )
 
     def _with_registrations(self, hosts: Sequence[AdmittedHost]) -> Iterator[UnregisteredHost]:
-        """Each host with its command. Among several clusters, `config setup` gives it only to those that admit it."""
+        """Add the command that registers each host; `config setup` gives it only to the clusters that admit it."""
         names = [*(host.name for host in hosts), *(entry.name for entry in self.context.clients if entry.source)]
         for host in hosts:
             name = host.name if host.has_plain_name and names.count(host.name) == 1 else host.instance_id
@@ -351,6 +353,8 @@ class PostureChecks(Service):
         return self.use(KeyLinter).judge(all_keys, mine, LintOptions())
 
 
-def _known(facts: type[AccountFacts | ClusterFacts], read: Mapping[str, Outcome[Any]]) -> dict[str, Outcome[Any]]:
-    """The facts that this class has."""
+def _facts_for_class(
+    facts: type[AccountFacts | ClusterFacts], read: Mapping[str, Outcome[Any]]
+) -> dict[str, Outcome[Any]]:
+    """Return the facts that this class has."""
     return {name: outcome for name, outcome in read.items() if name in {each.name for each in fields(facts)}}

@@ -45,7 +45,7 @@ class Capacities(Service):
         """The use of every limit; one that cannot be read in time is unknown."""
         reads = TimedReads(self.clock, seconds)
         begun = {base: reads.start(base.name, partial(read, cluster, base)) for base, read in self._limits(cluster)}
-        return tuple(_settled(base, wait()) for base, wait in begun.items())
+        return tuple(_use_or_note(base, wait()) for base, wait in begun.items())
 
     def _limits(self, cluster: Cluster) -> list[tuple[LimitUse, Measure]]:
         most = limits(cluster.hsm_type)
@@ -87,7 +87,7 @@ class Capacities(Service):
         return int(max(now)), by_day(past)
 
     def _asymmetric(self, cluster: Cluster, base: LimitUse) -> LimitUse:
-        """No metric counts them. Keys that were not listed may all be asymmetric."""
+        """Estimate the asymmetric keys, which no metric counts. Keys that were not listed may all be asymmetric."""
         total, _ = self._metric(cluster, KEY_METRIC)
         bound = measured(replace(base, note="at most this many; the count includes symmetric keys"), total)
         if bound.level is OK:
@@ -136,7 +136,7 @@ def _of_quota(base: LimitUse, used: int, quota: Quota) -> LimitUse:
     return replace(use, level=UNKNOWN if quota.documented else WARN)
 
 
-def _settled(base: LimitUse, outcome: Outcome[LimitUse]) -> LimitUse:
+def _use_or_note(base: LimitUse, outcome: Outcome[LimitUse]) -> LimitUse:
     if isinstance(outcome, Ok):
         return outcome.value
     return replace(base, note=f"not read: {outcome.error}", fix=outcome.error.hint)

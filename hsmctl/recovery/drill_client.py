@@ -40,7 +40,7 @@ class DrillReader(Service):
     """The client hosts of a context, as a drill uses them."""
 
     def choose(self, source: str, host: str | None, group: str) -> DrillClient:
-        """This host or the first that serves `source`; `group` is that cluster's security group, if it is in the VPC.
+        """Choose this host, or the first that serves `source`; `group` is that cluster's group, if in the VPC.
 
         Raises:
             Conflict: the host could not read a temporary cluster.
@@ -53,7 +53,7 @@ class DrillReader(Service):
         return DrillClient(name=state.host, peers=self._peers(state.host, group), own_file=own_file)
 
     def read(self, host: str, cluster: Cluster, manifest: Manifest, *, own_file: bool) -> RestoredContents:
-        """The users of a temporary cluster, and the keys of the manifest's crypto users. No key is used."""
+        """Read the users of a temporary cluster, and the keys of the manifest's crypto users. No key is used."""
         try:
             config = self._configure(host, cluster, manifest.cluster_id, own_file=own_file)
             with self.connection.console.open(cluster.cluster_id, host, config) as console:
@@ -66,7 +66,7 @@ class DrillReader(Service):
     def read_interim(
         self, host: str, manifest: Manifest, backup_at: datetime, failed_users: Collection[str]
     ) -> InterimEvidence:
-        """The logs and today's contents of the original cluster, which may be gone. No failed login is repeated."""
+        """Read the logs and today's contents of the original cluster, if it exists. No failed login is repeated."""
         evidence = self._logs(manifest.cluster_id, *log_period(manifest.taken_at, backup_at))
         users = tuple(user for user in manifest.listed_by if user not in failed_users)
 
@@ -102,7 +102,7 @@ class DrillReader(Service):
         """Remove the configuration of a temporary cluster, if the host has one."""
         if own_file:
             self.use(HostDrillFiles).remove(host, cluster_id)
-        elif any(each.cluster_id == cluster_id for each in _configured(self.connection.clients.look(host))):
+        elif any(each.cluster_id == cluster_id for each in _configured_clusters(self.connection.clients.look(host))):
             self.connection.clients.configure(host, "cli", ["remove-cluster", "--cluster-id", cluster_id])
 
     def _configure(self, host: str, cluster: Cluster, source: str, *, own_file: bool) -> str:
@@ -113,11 +113,11 @@ class DrillReader(Service):
         if own_file:
             return self.use(HostDrillFiles).write(host, cluster, index)
         _check_can_add(state)
-        self.connection.clients.configure(host, "cli", _add_cluster(cluster, _configured(state)[index]))
+        self.connection.clients.configure(host, "cli", _add_cluster(cluster, _configured_clusters(state)[index]))
         return ""
 
     def _contents(self, console: CliConsole, manifest: Manifest) -> RestoredContents:
-        """A restored cluster has the users and passwords of its source."""
+        """Read the users and keys of a restored cluster, with the passwords of its source."""
         users = console.users()
         listings = self.use(KeyListings)
         logins = listings.logins(manifest.cluster_id, users, may_prompt=True, only=manifest.listed_by)
@@ -131,7 +131,7 @@ class DrillReader(Service):
         return RestoredContents(users=user_entries(users), keys=key_entries(listing.keys), unread=unread)
 
     def _peers(self, host: str, group: str) -> tuple[str, ...]:
-        """What a security group must allow for this host: its source, else the members of the source cluster's."""
+        """Return what a security group must allow for this host: its source, else the source cluster's group."""
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         peers = self._prefixes(source, host) if source else tuple(group.split())
         if not peers:
@@ -153,14 +153,14 @@ class DrillReader(Service):
         return ()
 
 
-def _configured(state: ClientState) -> tuple[ConfiguredCluster, ...]:
+def _configured_clusters(state: ClientState) -> tuple[ConfiguredCluster, ...]:
     found = (each.configuration for each in state.components if each.name == "cli")
     return next((each.clusters for each in found if each), ())
 
 
 def _index_of(state: ClientState, source: str) -> int:
-    """Which configured cluster has the certificates for the temporary one: the source cluster, or the only one."""
-    ids = [each.cluster_id for each in _configured(state)]
+    """Find the configured cluster whose certificates the temporary one needs: its source, or the only one."""
+    ids = [each.cluster_id for each in _configured_clusters(state)]
     if source not in ids and len(ids) != 1:
         why = "a restore test takes the customer CA and the client certificate from the configuration of cloudhsm-cli"
         hint = Command("client configure", state.host, cluster=SAME_CLUSTER) + ", or choose another --client"
@@ -177,7 +177,7 @@ def _check_can_add(state: ClientState) -> None:
     )
     if state.locked:
         raise Conflict(what, state.locked, state.unlock)
-    if not all(each.cluster_id for each in _configured(state)):
+    if not all(each.cluster_id for each in _configured_clusters(state)):
         raise Conflict(
             what, "the cluster in that configuration has no ID", "run there: configure-cli --cluster-id CLUSTER"
         )

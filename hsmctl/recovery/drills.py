@@ -115,7 +115,7 @@ class Drills(Service):
         restore = self._restore(backup, subnet, drill)
         group = cluster.security_group if cluster and cluster.vpc_id == subnet.vpc_id else ""
         client = self.use(DrillReader).choose(source, options.client, group)
-        steps = (*restore.steps, *drill_steps(client, subnet.zone, self._compared(backup, signed)))
+        steps = (*restore.steps, *drill_steps(client, subnet.zone, self._comparison_inputs(backup, signed)))
         inputs = DrillInputs(drill=drill, source=source, backup=backup.backup_id, region=restore.region)
         checks = (each for each in restore.preconditions if not each.waived)
         return replace(
@@ -125,7 +125,7 @@ class Drills(Service):
             subject=f"drill-{source}",
             steps=inputs.added_to(steps),
             preconditions=(_is_signed(signed), *checks, self._hsm_quota(clusters, client.hsms)),
-            warnings=tuple(_warnings(client, signed.manifest.taken_at, self._taken(backup))),
+            warnings=tuple(_warnings(client, signed.manifest.taken_at, self._backup_time(backup))),
             cost=self._cost(client.hsms, steps),
         )
 
@@ -157,11 +157,11 @@ class Drills(Service):
             raise Conflict(cluster_id or "recovery clean", f"the temporary clusters are {names}", "give one of them")
         return chosen[0]
 
-    def _taken(self, backup: Backup) -> datetime:
+    def _backup_time(self, backup: Backup) -> datetime:
         return backup.created or self.clock.now()
 
     def _manifest(self, backup: Backup, options: DrillOptions) -> VerifiedManifest:
-        file = options.manifest or self.use(Manifests).nearest(origin(backup), self._taken(backup))
+        file = options.manifest or self.use(Manifests).nearest(origin(backup), self._backup_time(backup))
         signed = self.use(Manifests).verified(file, options.signer)
         manifest = signed.manifest
         if manifest.cluster_id != origin(backup):
@@ -202,10 +202,10 @@ class Drills(Service):
         )
         return self.use(Clusters).plan_create(new, {SafetyCheck.ZONES: "temporary"})
 
-    def _compared(self, backup: Backup, signed: VerifiedManifest) -> ComparisonInputs:
-        taken = self._taken(backup)
+    def _comparison_inputs(self, backup: Backup, signed: VerifiedManifest) -> ComparisonInputs:
+        taken = self._backup_time(backup)
         ready = ready_backups(self.use(Backups).usable(), origin(backup))
-        older = next((each.backup_id for each in ready if self._taken(each) < taken), "")
+        older = next((each.backup_id for each in ready if self._backup_time(each) < taken), "")
         return ComparisonInputs(
             manifest=str(signed.file), sha256=signed.digest, backup_at=taken.isoformat(), older=older
         )
@@ -234,14 +234,14 @@ class Drills(Service):
         """How drills are run; clusters and HSMs are created as in every other plan."""
         usual = self.use(ClusterSteps).playbook().runners
         runners: Mapping[str, Runner] = {
-            ClusterAction.CREATE_CLUSTER: replace(usual[ClusterAction.CREATE_CLUSTER], look=self._tagged),
+            ClusterAction.CREATE_CLUSTER: replace(usual[ClusterAction.CREATE_CLUSTER], look=self._find_by_tag),
             # Without an answer the cluster may not be listed yet, and would be taken as deleted.
             ClusterAction.WAIT_CLUSTER: _going_on(usual[ClusterAction.WAIT_CLUSTER], Conflict),
             DrillAction.ADMIT_CLIENT: _going_on(Runner(self._admit)),
             ClusterAction.CREATE_HSM: _going_on(usual[ClusterAction.CREATE_HSM]),
             ClusterAction.WAIT_HSM: _going_on(usual[ClusterAction.WAIT_HSM]),
             DrillAction.COMPARE_MANIFEST: Runner(
-                self._compare, self._recorded, uses=crypto_user_uses, secrets=self._secrets
+                self._compare, self._find_recorded_result, uses=crypto_user_uses, secrets=self._secrets
             ),
             **self.use(DrillRemoval).runners(),
             DrillAction.UNCONFIGURE_CLIENT: Runner(self._unconfigure, uses=host_uses),
@@ -263,7 +263,7 @@ class Drills(Service):
     def _result_of(self, step: Step) -> DrillResult | None:
         return drill_results(self.journal.records()).get(DrillInputs.of(step.inputs).drill)
 
-    def _tagged(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_by_tag(self, step: Step, _: StepResults) -> StepResults | None:
         """Find the cluster by its tag: one that somebody else restored meanwhile must not be taken and deleted."""
         drill = DrillInputs.of(step.inputs).drill
         ours = (each for each in self.plane.clusters() if each.tags.get(TAG) == drill)
@@ -278,7 +278,7 @@ class Drills(Service):
     def _compare(self, step: Step, found: StepResults) -> Wait[StepResults]:
         result = _begun(step, found["cluster_id"], self.clock.now())
         try:
-            result = _stopped(result, found) if "problem" in found else (yield from self._read(step, result))
+            result = _early_end_result(result, found) if "problem" in found else (yield from self._read(step, result))
         except HsmctlError as error:
             result = replace(result, says=str(error), fix=error.hint)
         self.journal.append(RECORD, {"cluster": result.cluster_id, "what": str(result), "result": result})
@@ -290,7 +290,7 @@ class Drills(Service):
             if not is_stored(self.connection.checking_source(source, user)):
                 yield StepSecret(read=partial(self.connection.user_login, source, user))
 
-    def _recorded(self, step: Step, _: StepResults) -> StepResults | None:
+    def _find_recorded_result(self, step: Step, _: StepResults) -> StepResults | None:
         result = self._result_of(step)
         if result:
             return {"result": str(result)}
@@ -414,7 +414,7 @@ def _begun(step: Step, temporary: str, now: datetime) -> DrillResult:
     )
 
 
-def _stopped(base: DrillResult, found: StepResults) -> DrillResult:
+def _early_end_result(base: DrillResult, found: StepResults) -> DrillResult:
     """The result of a drill that did not get as far as reading."""
     if "restored" not in found:
         return replace(base, says=found["problem"], fix=found["fix"])

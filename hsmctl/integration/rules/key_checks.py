@@ -36,7 +36,7 @@ class ServiceCertificate:
 
 
 def cluster_finding(cluster: Cluster, size: IntendedSize) -> Finding:
-    """Whether services can rely on the cluster."""
+    """Judge whether services can rely on the cluster."""
     if cluster.state is not ClusterState.ACTIVE:
         return warn("cluster", f"{cluster.cluster_id} is {cluster.state}", Command("status", cluster=SAME_CLUSTER))
     zones = len({hsm.zone for hsm in cluster.active_hsms})

@@ -65,14 +65,14 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
 
 def delete(session: ToolSession, asked: ParsedCommand) -> Data:
     """Delete a key on every HSM."""
-    cluster, reference = _selected(session, asked)
+    cluster, reference = _connect_and_select_key(session, asked)
     cluster.change("key delete", {"reference": reference}, settled="missing")
     return {"message": "Key deleted successfully"}
 
 
 def set_attribute(session: ToolSession, asked: ParsedCommand) -> Data:
     """Set an attribute on every HSM that has the key."""
-    cluster, reference = _selected(session, asked)
+    cluster, reference = _connect_and_select_key(session, asked)
     args = {"reference": reference, "name": asked.text("name"), "value": asked.text("value")}
     cluster.change("key set", {**args, **session.approval(asked)}, settled="missing")
     return {"message": "Attribute set successfully"}
@@ -80,7 +80,7 @@ def set_attribute(session: ToolSession, asked: ParsedCommand) -> Data:
 
 def share(session: ToolSession, asked: ParsedCommand) -> Data:
     """Share a key with another crypto user."""
-    cluster, reference = _selected(session, asked)
+    cluster, reference = _connect_and_select_key(session, asked)
     args = {"reference": reference, "username": asked.text("username").lower()}
     cluster.change("key share", {**args, **session.approval(asked)}, settled="missing")
     return {"message": "Key shared successfully"}
@@ -88,7 +88,7 @@ def share(session: ToolSession, asked: ParsedCommand) -> Data:
 
 def unshare(session: ToolSession, asked: ParsedCommand) -> Data:
     """Stop sharing a key with a user."""
-    cluster, reference = _selected(session, asked)
+    cluster, reference = _connect_and_select_key(session, asked)
     args = {"reference": reference, "username": asked.text("username").lower()}
     cluster.change("key unshare", {**args, **session.approval(asked)}, settled="missing")
     return {"message": "Key unshared successfully"}  # UNCONFIRMED wording
@@ -99,7 +99,7 @@ def generate_file(session: ToolSession, asked: ParsedCommand) -> Data:
     encoding = asked.text("encoding")
     if encoding not in ("pem", "reference-pem"):
         raise CommandError(f"Encoding {encoding} is not emulated")
-    cluster, reference = _selected(session, asked)
+    cluster, reference = _connect_and_select_key(session, asked)
     public = base64.b64decode(ask_one(cluster, "key use", action="public", reference=reference)["result"])
     if encoding == "reference-pem":
         from hsmctl.lab.client.reference_pem import reference_pem
@@ -205,7 +205,7 @@ def select_key(session: ToolSession, cluster: ClusterConnections, filters: Seque
     return reference
 
 
-def _selected(session: ToolSession, asked: ParsedCommand) -> tuple[ClusterConnections, str]:
+def _connect_and_select_key(session: ToolSession, asked: ParsedCommand) -> tuple[ClusterConnections, str]:
     cluster = session.connect_logged_in(asked)
     return cluster, select_key(session, cluster, asked.many("filter"))
 

@@ -167,7 +167,7 @@ class ToolSession:
 
     @property
     def strict_list(self) -> str:
-        """Whether a key on one of several HSMs fails `key list` (UNCONFIRMED), with the key `named` or `unnamed`."""
+        """Return whether a key on one of several HSMs fails `key list` (UNCONFIRMED), `named` or `unnamed`."""
         return str(self._settings.get("strict_list", ""))
 
     @property

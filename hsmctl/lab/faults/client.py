@@ -40,7 +40,7 @@ class ClientFaults:
     def prepare(self, fault: Fault) -> Fault:
         """Determine the changes of the client's files."""
         if fault.name == "client-stale":
-            files = self._outdated(fault.hsm)
+            files = self._outdated_files(fault.hsm)
         elif fault.name == "client-ca":
             files = self._other_ca()
         elif fault.name == "client-strict-hash":
@@ -62,7 +62,7 @@ class ClientFaults:
                 write_private(path, want.encode())
                 path.chmod(mode)
 
-    def _outdated(self, hsm: str | None) -> Files:
+    def _outdated_files(self, hsm: str | None) -> Files:
         """Configurations without this HSM; if None, with only the first HSM and one that does not exist."""
         files = {}
         for component in COMPONENTS:
@@ -80,7 +80,7 @@ class ClientFaults:
         return files
 
     def _strict_listing(self) -> Files:
-        """The settings of the emulation with the stricter reading of the key availability check."""
+        """Return the settings of the emulation with the stricter reading of the key availability check."""
         path = self.installation.etc / "lab.json"
         if not path.exists():
             path.write_text("{}")

@@ -30,7 +30,7 @@ class AwsFaults:
     """Applies the active faults to each AWS request."""
 
     def __init__(self, active: ActiveFaults, home: str, sleep: Callable[[float], None] = time.sleep) -> None:
-        """`home` is the region that is down or denied if a fault names none."""
+        """Prepare the faults; `home` is the region that is down or denied if a fault names none."""
         self._active = active
         self._home = home
         self._sleep = sleep
@@ -42,7 +42,7 @@ class AwsFaults:
                 case "cloud-slow":
                     self._sleep(fault.seconds or 0)
                 case "cloud-throttled":
-                    raise _throttled(service, operation)
+                    raise _throttling_error(service, operation)
                 case "cloud-failing":
                     raise AwsError("InternalFailure", f"{operation} failed: an internal error has occurred.", 500)
                 case name if _DENIED.get(name) == service:
@@ -87,7 +87,7 @@ def _denial(service: str, what: str) -> AwsError:
     return AwsError(code, f"User is not authorized to perform: {what}", 400)
 
 
-def _throttled(service: str, operation: str) -> AwsError:
+def _throttling_error(service: str, operation: str) -> AwsError:
     if service in _THROTTLING:
         return AwsError(_THROTTLING[service], "Request limit exceeded.", 503)
     code = "Throttling" if service in _XML_SERVICES else "ThrottlingException"

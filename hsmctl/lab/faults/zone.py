@@ -13,7 +13,7 @@ _LETTERS = "abcdef"
 
 
 class ZonedService:
-    """CloudHSMv2, which is in every zone unless the fault `zone-unsupported` takes it out of the second."""
+    """Offers CloudHSMv2 in every zone, unless the fault `zone-unsupported` takes it out of the second."""
 
     def __init__(self, service: AwsService, active: ActiveFaults, rest: AwsService) -> None:
         self._service = service
@@ -33,7 +33,7 @@ class ZonedService:
         return self._service.answer(call)
 
     def describe_endpoint_services(self, call: Call) -> Answer:
-        """EC2's DescribeVpcEndpointServices; moto answers for other services than CloudHSM."""
+        """Answer EC2's DescribeVpcEndpointServices for CloudHSM, and leave other services to moto."""
         name = f"com.amazonaws.{call.region}.cloudhsmv2"
         if name not in parse_form(call.body).values():
             return self._rest.answer(call)

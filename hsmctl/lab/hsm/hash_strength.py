@@ -14,13 +14,13 @@ STRICT_HASH_FILE = "strict-hash"
 
 
 def checks_hash_strength(folder: NodeFolder, record: NodeRecord) -> bool:
-    """Whether the check applies to the keys of this HSM."""
+    """Return whether the check applies to the keys of this HSM."""
     switch = Installation.below(LabFolder(folder.path.parent.parent).client).etc / STRICT_HASH_FILE
     return record.place.mode == "FIPS" and switch.exists() and bool(switch.read_text())
 
 
 def why_too_weak(digest_bytes: int, curve_bits: int) -> str:
-    """The SDK's message for a digest that is too short for the curve; else empty."""
+    """Return the SDK's message for a digest that is too short for the curve; else empty."""
     digest_strength = digest_bytes * 4
     key_strength = min(curve_bits // 2, 256)
     if digest_strength >= key_strength:

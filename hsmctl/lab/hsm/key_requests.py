@@ -46,7 +46,7 @@ def listing(hsm: Administration, client: ClientLogin, args: Arguments) -> Iterat
     wanted = keys if args.get("references") is None else args["references"]
     chosen = [keys[reference] for reference in wanted if reference in keys]
     for start in range(0, len(chosen), BATCH):
-        yield {"keys": [_shown(hsm, key, full=bool(args.get("full"))) for key in chosen[start : start + BATCH]]}
+        yield {"keys": [_key_document(hsm, key, full=bool(args.get("full"))) for key in chosen[start : start + BATCH]]}
     yield {"keys": []}
 
 
@@ -61,7 +61,7 @@ def _whose(client: ClientLogin) -> str | None:
     return None if client.role is UserRole.ADMIN else client.user
 
 
-def _shown(hsm: Administration, key: HsmKey, *, full: bool) -> dict[str, object]:
+def _key_document(hsm: Administration, key: HsmKey, *, full: bool) -> dict[str, object]:
     key_of_tokens = hsm.node.keyring.token_key
     if full:
         attributes: Mapping[str, object] = key_attributes.attributes(key.stored, key_of_tokens)
@@ -78,20 +78,20 @@ def _shown(hsm: Administration, key: HsmKey, *, full: bool) -> dict[str, object]
     return shown
 
 
-def _guarded(hsm: Administration, key: HsmKey, service: str) -> GuardedKey:
+def _guarded_key(hsm: Administration, key: HsmKey, service: str) -> GuardedKey:
     needed = key_attributes.quorum(key.stored, hsm.node.keyring.token_key).needed(service)
     return GuardedKey(key.reference, needed, (key.owner, *key.sharers))
 
 
 def _approve(hsm: Administration, client: ClientLogin, key: HsmKey, service: str, args: Arguments) -> None:
     """Check the approvals that the key's quorum value asks for, and use up the token."""
-    hsm.quorum.approve(client.user, service, args.get("approval"), hsm.users, _guarded(hsm, key, service))
+    hsm.quorum.approve(client.user, service, args.get("approval"), hsm.users, _guarded_key(hsm, key, service))
 
 
 def _open_token(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     service = str(args["service"])
     with hsm.node.lock:
-        key = _guarded(hsm, hsm.node.keyring.find(str(args["reference"]), client.user), service)
+        key = _guarded_key(hsm, hsm.node.keyring.find(str(args["reference"]), client.user), service)
     return {"number": base64.b64encode(hsm.quorum.open(client.user, service, client.number, key)).decode()}
 
 
@@ -237,7 +237,10 @@ def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
             raise Refused("", f"Specified user does not exist: {name}")  # UNCONFIRMED wording
     with hsm.node.lock:
         held = hsm.node.listing.by_reference(None).get(key.reference)
-        if held and _shown(hsm, held, full=True)["attributes"] != _shown(hsm, key, full=True)["attributes"]:
+        if (
+            held
+            and _key_document(hsm, held, full=True)["attributes"] != _key_document(hsm, key, full=True)["attributes"]
+        ):
             raise Refused("", "A key with this reference and different attributes exists")  # UNCONFIRMED wording
         write_object(hsm.node.folder.tokens / key.owner, key.name, stored)
         for name in key.sharers:

@@ -382,7 +382,7 @@ class Library:
         self._operations[session, use] = _Operation(how.number, key, oaep_hash)
 
     def _run(self, use: str, session: int, data: int, size: int, address: int, length: int) -> None:
-        """C_Encrypt, C_Decrypt, C_Sign or C_Verify. SoftHSM is always called, because that ends its operation."""
+        """Run C_Encrypt, C_Decrypt, C_Sign or C_Verify. SoftHSM is always called, which ends its operation."""
         operation = self._operations[session, use]
         if operation.oaep_hash and address:
             deliver(self._oaep(use, session, operation, data_at(data, size)), address, length)

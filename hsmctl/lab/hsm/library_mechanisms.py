@@ -191,7 +191,7 @@ class KeyWraps:
             how = Mechanism(_NATIVE[mechanism.number])
             self._softhsm.call("C_UnwrapKey", self._session, how, by, data, len(data), template, made)
             return
-        value = self._unwrapped(mechanism, by, data)
+        value = self._unwrap_bytes(mechanism, by, data)
         if Form.of(template).object_class == SECRET:
             self._softhsm.call("C_CreateObject", self._session, {**template, Cka.VALUE: value}, made)
             return
@@ -212,7 +212,7 @@ class KeyWraps:
         except ValueError:
             raise Failed(Ckr.DATA_LEN_RANGE) from None
 
-    def _unwrapped(self, mechanism: Mechanism, by: int, data: bytes) -> bytes:
+    def _unwrap_bytes(self, mechanism: Mechanism, by: int, data: bytes) -> bytes:
         from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap_with_padding
 
         if mechanism.number not in (_PKCS5_PAD, GCM, _OWN_GCM, OAEP, RSA_AES):

@@ -141,7 +141,7 @@ def _lines(document: NetExplained, page: Page) -> Iterator[str]:
 
 
 def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
-    """One drawn path for each cause, then the remarks about all paths."""
+    """Yield one drawn path for each cause, then the remarks about all paths."""
     groups = _group_by_cause(_not_reachable(rows))
     printed_fixes: set[str] = set()
     for group in groups[:_MAX_DRAWN]:
@@ -158,7 +158,7 @@ def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
 
 
 def _group_by_cause(rows: Sequence[PairRow]) -> list[list[PairRow]]:
-    """Rows that need the same fix, joined with those of the same clients that need it for another subnet."""
+    """Group rows that need the same fix, with those of the same clients that need it for another subnet."""
     groups: dict[object, list[PairRow]] = {}
     for row in rows:
         groups.setdefault(needed_fix(row), []).append(row)

@@ -89,7 +89,7 @@ class PairRow:
 
     @property
     def causes(self) -> list[NetFindingRow]:
-        """Those of them that need a fix of their own."""
+        """Return the deciding findings that need a fix of their own."""
         return [finding for finding in self.deciding if not finding.is_consequence]
 
 
@@ -135,7 +135,7 @@ def finding_row(finding: NetFinding) -> NetFindingRow:
 
 
 def _hand_over(finding: NetFinding) -> str | None:
-    """Who must act if the fix of a known fault only shows its details."""
+    """Return who must act if the fix of a known fault only shows its details."""
     if finding.severity in (NetSeverity.BLOCK, NetSeverity.DEGRADED) and finding.only_shows_details:
         return "If no other step repairs this, ask the network's owner. This command only shows the details."
     return None
@@ -167,7 +167,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
 
 
 def needed_fix(row: PairRow) -> object:
-    """Equal for pairs that need the same fix."""
+    """Return a value that is equal for pairs that need the same fix."""
     return row.verdict, row.family, tuple((finding.code, finding.fix) for finding in row.causes)
 
 

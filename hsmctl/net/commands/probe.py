@@ -152,7 +152,7 @@ def _sentences(rows: Sequence[ProbeRow]) -> Iterator[str]:
 
 
 def _needs_sentence(row: ProbeRow) -> bool:
-    """Whether the row needs a sentence below the table."""
+    """Return whether the row needs a sentence below the table."""
     if row.error:
         return row.verdict == NetVerdict.BLOCKED
     return row.verdict != NetVerdict.REACHABLE or row.agreement == Agreement.CONTRADICTS
@@ -372,7 +372,7 @@ def _from_file(
 def _from_aws(
     session: Session, question: options.NetOptions, clients: Sequence[str], seconds: float
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
-    """The cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
+    """Return the cluster, and the static verdicts for clients with a `source`; if that fails, a warning says why."""
     cluster = options.cluster_of(session, question)
     session.end_if_parked(session, cluster)
     if question.typed_clients:  # a client that was named need not be one of this cluster
@@ -472,7 +472,7 @@ def _row(pair: ProbePair, outcome: Outcome[ProbeResult], static: PairResult | No
 
 
 def _with_last_test(row: ProbeRow, blocked: Sequence[PastProbe]) -> ProbeRow:
-    """A path that could not be tested stays blocked if the last test found it so."""
+    """Keep a path that could not be tested blocked if the last test found it so."""
     for test in blocked:
         if row.verdict == NetVerdict.UNKNOWN and (row.client, row.address, row.port) == (
             test.client,

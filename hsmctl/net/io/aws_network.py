@@ -30,7 +30,7 @@ _INSTANCE_FIELDS = frozenset({"InstanceId", "Tags", "Key", "Value", "State", "Na
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InstanceDetails:
-    """What EC2 says about an instance besides its network; the texts are empty if that is not known."""
+    """Holds what EC2 says about an instance besides its network; the texts are empty if that is not known."""
 
     name: str = ""
     state: str = ""
@@ -38,7 +38,7 @@ class InstanceDetails:
 
     @property
     def login_obstacle(self) -> str:
-        """Why hsmctl cannot run commands there, in one word; empty if nothing is known against it."""
+        """Return why hsmctl cannot run commands there, in one word; empty if nothing is known against it."""
         if self.is_windows:
             return "Windows"
         return "" if self.state in ("running", "pending") else self.state
@@ -62,7 +62,7 @@ class AwsNetwork(Service):
         return self._read(query, OPERATIONS[query.kind])
 
     def instances(self, region: str, instance_ids: Sequence[str]) -> dict[str, InstanceDetails] | NetworkFailure:
-        """The details of instances by id. `read` drops all tags, because snapshots are passed on."""
+        """Return the details of instances by id. `read` drops all tags, because snapshots are passed on."""
         kind = NetworkKind.INSTANCES
         query = NetworkQuery(kind=kind, region=region, select_by=SelectBy.BY_ID, values=tuple(instance_ids))
         answer = self._read(query, replace(OPERATIONS[kind], kept=_INSTANCE_FIELDS))

@@ -106,18 +106,20 @@ class _Check:
         """Check the members of a security group."""
         name = self.client.name
         if self._snapshot.interfaces is None:
-            return self._unchecked(not_read("NetworkInterfaces", f"the list of interfaces with {name}", Direction.BOTH))
+            return self._unchecked_results(
+                not_read("NetworkInterfaces", f"the list of interfaces with {name}", Direction.BOTH)
+            )
         members = members_of_group(self._snapshot, name, self._question.family, self._question.hsm_interfaces)
         if not members:
-            return self._unchecked(_no_members(name, self._question.family))
-        return self._merged(self._of_members(members))
+            return self._unchecked_results(_no_members(name, self._question.family))
+        return self._merge_results(self._of_members(members))
 
     def of_range(self, cidr: Cidr) -> tuple[PairResult, ...]:
         """Split the range where rules or routes may differ; check the members of each part, else its first address."""
         try:
             parts = split_range(cidr, self._snapshot.prefixes())
         except TooFragmentedError:
-            return self._unchecked(too_fragmented(self.client.name))
+            return self._unchecked_results(too_fragmented(self.client.name))
         results: dict[Cidr, tuple[PairResult, ...]] = {}
         for part in tuple(part for part in parts if not self._snapshot.is_unused(part.address)) or parts:
             members = members_of_range(self._snapshot, self.client, part, self._question.hsm_interfaces)
@@ -126,18 +128,18 @@ class _Check:
             else:
                 stand_in = replace(self.client, kind=ClientKind.CIDR, name=str(part), cidr=None, address=part.address)
                 results[part] = self.of_host(stand_in)
-        return self._merged(results)
+        return self._merge_results(results)
 
     def _of_members(self, members: Sequence[Endpoint]) -> dict[Cidr, tuple[PairResult, ...]]:
         return {
             member.address.host: self._of_end(member, _Ends(member.name, (), self._hsm_findings)) for member in members
         }
 
-    def _merged(self, results: Mapping[Cidr, tuple[PairResult, ...]]) -> tuple[PairResult, ...]:
+    def _merge_results(self, results: Mapping[Cidr, tuple[PairResult, ...]]) -> tuple[PairResult, ...]:
         by_port = zip(*results.values(), strict=True)
         return tuple(merge_parts(self.client.name, dict(zip(results, pairs, strict=True))) for pairs in by_port)
 
-    def _unchecked(self, reason: NetFinding) -> tuple[PairResult, ...]:
+    def _unchecked_results(self, reason: NetFinding) -> tuple[PairResult, ...]:
         return self._of_end(None, _Ends(self.client.name, (reason,)))
 
     def _of_end(self, end: Endpoint | None, ends: _Ends) -> tuple[PairResult, ...]:
@@ -164,7 +166,9 @@ class _Check:
         ends = ends._replace(client_findings=(*ends.client_findings, source_translated(pod, node)))
         as_pod = self._of_every_way(as_client(self._snapshot, pod, self.client), hsm, ends)
         if node is None:
-            as_node = self._unchecked(not_read("NetworkInterfaces", f"the node of {pod.name}", Direction.FORWARD))
+            as_node = self._unchecked_results(
+                not_read("NetworkInterfaces", f"the node of {pod.name}", Direction.FORWARD)
+            )
         elif self.client.kind in (ClientKind.IP, ClientKind.ENI):
             as_node = self._of_every_way(node, hsm, ends)
         else:
@@ -362,7 +366,7 @@ CAUSES: Mapping[FindingCode, frozenset[FindingCode]] = {
 
 
 def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
-    """Findings of one direction with causes marked and moved before what they explain; others keep their order."""
+    """Mark the causes among one direction's findings, and move each before what it explains."""
     if len(findings) < 2:
         return tuple(findings)
     consequence_index_of_cause: dict[int, int] = {}
@@ -387,7 +391,7 @@ def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
 
 
 def _repairs(cause: NetFinding, consequence: NetFinding) -> bool:
-    """Whether the consequence needs no step of its own for now: it has none, or propagation brings its route."""
+    """Return whether the consequence needs no step of its own for now: it has none, or propagation brings its route."""
     brings_route = cause.code is FindingCode.VGW_PROPAGATION_OFF and consequence.code is FindingCode.RT_NO_ROUTE
     return cause.blocks and (consequence.only_shows_details or brings_route)
 

@@ -233,7 +233,7 @@ class NetFinding:
 
     @property
     def only_shows_details(self) -> bool:
-        """Whether its fix is a command that changes nothing."""
+        """Return whether its fix is a command that changes nothing."""
         return isinstance(self.fix, AwsCommand) and self.fix.call.split()[1].startswith(
             ("describe-", "get-", "search-")
         )
@@ -329,7 +329,7 @@ class PairResult:
 
     @property
     def causes(self) -> list[NetFinding]:
-        """The findings that decide the verdict, without those that the fix of an earlier one also repairs."""
+        """Return the findings that decide the verdict, without those that the fix of an earlier one also repairs."""
         causes: list[NetFinding] = []
         for finding in self.findings:
             same_fix = (cause for cause in causes if (cause.fix, cause.ranges) == (finding.fix, finding.ranges))

@@ -76,24 +76,24 @@ class Link:
 
     @property
     def is_unusable(self) -> bool:
-        """Whether it is known not to carry the client's packets."""
+        """Return whether it is known not to carry the client's packets."""
         return self.state is LinkState.DOWN or self.lacks_route
 
     @property
     def is_working(self) -> bool:
-        """Whether it is known that it can carry them."""
+        """Return whether it is known that it can carry them."""
         return self.state is LinkState.UP and not self.lacks_route
 
     @property
     def name(self) -> str:
-        """Its id, for a tunnel with the outside address."""
+        """Return the link's id, and for a tunnel also its outside address."""
         if self.tunnel:
             return f"{self.id}/{self.tunnel}"
         return self.id
 
 
 def usage(state: LinkState, *, in_use: bool, lacks_route: bool) -> str:
-    """The state for people; a link that is up is in use or a backup."""
+    """Return the state for people; a link that is up is in use or a backup."""
     if state is not LinkState.UP:
         return state.value
     if lacks_route:
@@ -102,7 +102,7 @@ def usage(state: LinkState, *, in_use: bool, lacks_route: bool) -> str:
 
 
 def links_verdict(links: Iterable[Link]) -> NetVerdict:
-    """What one client's links mean together: an unusable link blocks only if nothing can take its place."""
+    """Return what one client's links mean together: an unusable link blocks only if nothing can take its place."""
     verdict = NetVerdict.REACHABLE
     links = tuple(links)
     any_unknown = any(link.state is LinkState.UNKNOWN for link in links)
@@ -118,7 +118,7 @@ def links_verdict(links: Iterable[Link]) -> NetVerdict:
 
 
 def peering_links(snapshot: Snapshot, pairs: Iterable[PairResult]) -> Iterator[Link]:
-    """The peerings on these paths; nothing takes over from a peering, because its routes are static."""
+    """Yield the peerings on these paths; nothing takes over from a peering, because its routes are static."""
     hops = dict.fromkeys(hop for pair in pairs for hop in (*pair.forward.hops, *pair.reply.hops))
     for hop in hops:
         if hop.kind is HopKind.PEERING:
@@ -151,7 +151,7 @@ def _transit_peerings(snapshot: Snapshot, table_hop: Hop) -> Iterator[Link]:
 
 
 def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
-    """The links between an address outside AWS and an HSM, those in use first."""
+    """Return the links between an address outside AWS and an HSM, those in use first."""
     links = _links_towards(snapshot, site, hsm)
     routed = [link for site_link in links.serving(links.links) for link in _parts(snapshot, site_link, site)]
     backups = [link for site_link in links.serving(links.backups) for link in _parts(snapshot, site_link, site)]
@@ -172,7 +172,7 @@ def _successors(link: Link, in_use: Sequence[Link], spares: Sequence[Link]) -> t
 
 
 def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLinks:
-    """Those behind the reply's route; links that are all down leave no route, so then those of every gateway."""
+    """Return the links behind the reply's route, or those of every gateway: links that are down leave no route."""
     reply = follow_from_subnet(snapshot, PacketFlow(direction=Direction.RETURN, source=hsm, destination=site))
     if reply.site_gateway:
         return links_of(snapshot, reply.site_gateway, site, hsm)
@@ -181,7 +181,7 @@ def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLin
 
 
 def _parts(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:
-    """A virtual interface, or the tunnels of a VPN connection."""
+    """Return a virtual interface, or the tunnels of a VPN connection."""
     kind = LinkKind.VPN_TUNNEL if site_link.kind is HopKind.VPN else LinkKind.DIRECT_CONNECT
     link = Link(kind=kind, id=site_link.id, state=LinkState.UP, family=site.address.family)
     deciding = [finding for finding in site_link.findings if finding.decides]

@@ -281,7 +281,7 @@ def _why_missing(path: PacketPath, table: RouteTable) -> Iterator[NetFinding]:
 
 
 def vanished_peering(path: PacketPath, vpc_id: str, peering_id: str) -> Iterator[NetFinding]:
-    """The cause of a blackhole route to a peering that AWS no longer lists, as happens soon after its deletion."""
+    """Explain a blackhole route to a peering that AWS no longer lists, as happens soon after its deletion."""
     if successor := peering_to_destination(path, vpc_id):
         yield from filter(None, (check_state(successor, path.direction),))
     elif path.destination.vpc_id and not path.snapshot.is_shared(vpc_id) and not missing_route_target(path, vpc_id):

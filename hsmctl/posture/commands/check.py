@@ -117,7 +117,7 @@ def _names(shown: PostureShown) -> str:
 
 
 def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterator[str]:
-    """A rule that needs attention: what was seen, why it matters, and the next commands."""
+    """Describe a rule that needs attention: what was seen, why it matters, and the next commands."""
     where = f" [{page.clusters.short(row.scope)}]" if len(shown.clusters) > 1 and row.scope in shown.clusters else ""
     word = row.severity if row.outcome == PostureOutcome.BROKEN else row.outcome
     yield from wrapped(_mark(row).glyph, f"{row.rule} {word}: {row.says}{where}".split(), page.width, 2)

@@ -109,7 +109,7 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
     data = html_report(session.out.runnable(found)).encode()
     if file.suffix.lower() == ".pdf":
         data = pdf(data.decode())
-    signature = None if key is None else _signed(session, data, key)
+    signature = None if key is None else _sign_report(session, data, key)
     write_output(file, kind, data)
     shown = document(found)
     written = PostureReportWritten(
@@ -158,7 +158,7 @@ class _Signed:
     fingerprint: str
 
 
-def _signed(session: Session, data: bytes, key: str) -> _Signed:
+def _sign_report(session: Session, data: bytes, key: str) -> _Signed:
     """Sign the report with a key in a file or on a token.
 
     Raises:

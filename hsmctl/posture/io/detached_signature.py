@@ -14,7 +14,7 @@ from hsmctl.base.errors import UsageError
 
 
 def signed_by(public_key: str, signature: bytes, data: bytes) -> bool:
-    """Whether the key signed this data: with SHA-256, or an EC key with a stronger hash.
+    """Return whether the key signed this data: with SHA-256, or an EC key with a stronger hash.
 
     Raises:
         UsageError: it is not an RSA or EC public key.

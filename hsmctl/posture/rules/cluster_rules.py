@@ -49,7 +49,7 @@ _FIPS = "FIPS 140-3 certificate #4703"
 
 
 def _outcome(finding: Problem) -> PostureOutcome:
-    """A new HSM stays unknown, because the rule would otherwise pass on what the other HSMs report."""
+    """Map a problem to an outcome. A new HSM stays unknown, or the rule would pass on the other HSMs' word."""
     is_just_restored = finding.topic is StatusTopic.BACKUP and finding.severity is StatusSeverity.PENDING
     if finding.cause is Cause.PARKED or (is_just_restored and finding.cause is Cause.MISSING):
         return PostureOutcome.NOT_APPLICABLE
@@ -59,7 +59,7 @@ def _outcome(finding: Problem) -> PostureOutcome:
 def from_status(
     *topics: StatusTopic, quiet: Observation
 ) -> Callable[[ClusterStatus, ClusterFacts], Iterator[Observation]]:
-    """A check that takes over what `status` found about these topics; `quiet` is what no finding means."""
+    """Return a check that takes over what `status` found about these topics; `quiet` is what no finding means."""
 
     def check(status: ClusterStatus, _: ClusterFacts) -> Iterator[Observation]:
         found = (
@@ -81,7 +81,7 @@ def from_status(
 
 
 def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """AV-03: what a client host reports, and what `status` knows besides. US-05 reports a locked user."""
+    """Check AV-03 by what a client host reports and what `status` knows. US-05 reports a locked user."""
     reported = (
         Observation(
             outcome=PostureOutcome.UNKNOWN if each.severity is EvidenceSeverity.UNSEEN else PostureOutcome.BROKEN,
@@ -116,11 +116,11 @@ def drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     found = (*reported, *known)
     if any(each.outcome is PostureOutcome.BROKEN for each in found) or not facts.cluster.active_hsms:
         return iter(found)
-    return iter((*found, *_keys_compared(report, facts)))
+    return iter((*found, *_observe_key_comparison(report, facts)))
 
 
-def _keys_compared(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """Equal counts do not show that the keys are the same; a listing does, or a recent sync check."""
+def _observe_key_comparison(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+    """Report whether a listing or a recent sync check compared the keys; equal counts do not suffice."""
     evidence = report.evidence
     if scope := evidence.key_scope:
         says = f"{report.headline}. {report.not_checked}".rstrip(". ")
@@ -134,7 +134,7 @@ def _keys_compared(report: CoverageReport, facts: ClusterFacts) -> Iterator[Obse
 
 
 def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool:
-    """Whether a recent sync check listed keys, or had none to list."""
+    """Return whether a recent sync check listed keys, or had none to list."""
     known = facts.status.value.facts if isinstance(facts.status, Ok) else None
     if known is None or known.last_check is None:
         return False
@@ -144,7 +144,7 @@ def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool
 
 
 def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
-    """AV-04: a limit whose use was not measured is unknown."""
+    """Check the use of each limit (AV-04); one that was not measured is unknown."""
     found = tuple(from_status(StatusTopic.CAPACITY, quiet=not_applicable("the cluster has no HSMs"))(status, facts))
     yield from found
     measured = {each.about for each in found}
@@ -154,7 +154,7 @@ def capacity(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation
 
 
 def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
-    """CR-03."""
+    """Check that the cluster is in FIPS mode (CR-03)."""
     if not cluster.mode:
         yield unknown("AWS does not report the cluster's mode")
     elif cluster.mode != "FIPS":
@@ -168,7 +168,7 @@ def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
 
 
 def certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
-    """CR-01. Clients accept a weak signature, so `status` does not report it."""
+    """Check the certificates (CR-01), also for a weak signature, which clients accept and `status` ignores."""
     quiet = not_applicable("the cluster has no certificates yet")
     yield from from_status(StatusTopic.CERTIFICATE, quiet=quiet)(status, facts)
     if isinstance(facts.weak_hash, Failed):
@@ -181,7 +181,7 @@ def certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observa
 
 
 def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
-    """CR-04."""
+    """Check the customer CA against the cluster's certificate (CR-04)."""
     found = facts.customer_ca
     if not cluster.certificates.cluster:
         yield not_applicable("the cluster has no certificate yet")
@@ -194,7 +194,7 @@ def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
 
 
 def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
-    """AV-02; `status` reports a single HSM as that, and not as a single zone."""
+    """Check that the HSMs span enough AZs (AV-02), also for a single HSM, whose AZ `status` does not judge."""
     cluster = facts.cluster
     used_zones = active_zones(cluster)
     if len(used_zones) == 1 and facts.size.zones < REDUNDANT:
@@ -211,7 +211,7 @@ def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
 
 
 def _more_hsms(cluster: Cluster, left: int) -> str:
-    """The commands after which so many HSMs remain if any zone fails; they remove none."""
+    """Return the commands after which so many HSMs remain if any zone fails; they remove none."""
     counts = Counter(dict.fromkeys(cluster.subnets, 0))
     counts.update(hsm.zone for hsm in cluster.active_hsms)
     if len(counts) < 2:
@@ -225,7 +225,7 @@ def _more_hsms(cluster: Cluster, left: int) -> str:
 
 
 def zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
-    """AV-08 needs three HSMs in several AZs, so it does not apply to a cluster that is meant to be smaller."""
+    """Check that enough HSMs outlast the loss of an AZ (AV-08), unless the cluster is meant to be too small."""
     size = facts.size
     is_meant_small = size.zones < REDUNDANT or (size.min_hsms is not None and size.hsms <= REDUNDANT)
     for zone, lost in Counter(hsm.zone for hsm in cluster.active_hsms).most_common(1):
@@ -240,7 +240,7 @@ def zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
 
 
 def client_hosts(hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts) -> Iterator[Observation]:
-    """AV-09."""
+    """Check the set-up of each client host (AV-09)."""
     if not hosts:
         yield not_applicable("the context has no client host")
     for host, outcome in hosts.items():
@@ -259,7 +259,7 @@ def _of_client(found: ClientFinding) -> Observation:
 
 
 def initialized(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
-    """AV-10."""
+    """Check that the cluster was not left uninitialized (AV-10)."""
     if cluster.state is not ClusterState.UNINITIALIZED:
         yield kept(f"the cluster is {cluster.state.replace('_', ' ')}")
     elif cluster.created is None:
@@ -270,7 +270,7 @@ def initialized(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
 
 
 def tags(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
-    """AV-11."""
+    """Check that the cluster has the expected tags (AV-11)."""
     names = {name.lower() for name, value in cluster.tags.items() if value}
     missing = (
         broken(

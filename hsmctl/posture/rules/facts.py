@@ -51,7 +51,7 @@ class BackupSharing:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnregisteredHost:
-    """An instance that can reach the HSMs and is no client of the context."""
+    """Describes an instance that can reach the HSMs and is no client of the context."""
 
     title: str
     """Its name and id."""
@@ -110,14 +110,14 @@ class ClusterFacts:
 
     @property
     def size(self) -> IntendedSize:
-        """The size by which `status` has judged the cluster."""
+        """Return the size by which `status` has judged the cluster."""
         if isinstance(self.status, Ok) and self.status.value.facts:
             return self.status.value.facts.size
         return IntendedSize()
 
     @property
     def is_parked(self) -> bool:
-        """Whether `status` has found the cluster parked."""
+        """Return whether `status` has found the cluster parked."""
         return isinstance(self.status, Ok) and bool(self.status.value.facts and self.status.value.facts.parking)
 
 

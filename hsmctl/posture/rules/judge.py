@@ -70,12 +70,12 @@ class PostureResult:
 
     @property
     def outcome(self) -> PostureOutcome:
-        """The outcome that needs attention first."""
+        """Return the outcome that needs attention first."""
         return self.observations[0].outcome
 
     @property
     def severity(self) -> Severity:
-        """The rule's severity, or medium if everything that was found is mild."""
+        """Return the rule's severity, or medium if everything that was found is mild."""
         found = [each for each in self.observations if each.outcome is self.outcome]
         mild = all(each.mild for each in found) and self.rule.severity is not Severity.LOW
         return Severity.MEDIUM if mild else self.rule.severity
@@ -153,14 +153,14 @@ _ACCOUNT: Mapping[str, _Check] = {
 def judge_cluster(
     facts: ClusterFacts, waivers: Sequence[Waiver] = (), only: Sequence[str] = ()
 ) -> tuple[PostureResult, ...]:
-    """The results of the rules about a cluster, worst first; `only` names the rules wanted, by default all."""
+    """Return the results of the rules about a cluster, worst first; `only` names the rules wanted, by default all."""
     return _judge_rules(_CLUSTER, facts, facts.cluster.cluster_id, waivers, only)
 
 
 def judge_account(
     facts: AccountFacts, waivers: Sequence[Waiver] = (), only: Sequence[str] = ()
 ) -> tuple[PostureResult, ...]:
-    """The results of the rules about the account, worst first."""
+    """Return the results of the rules about the account, worst first."""
     return _judge_rules(_ACCOUNT, facts, facts.account, waivers, only)
 
 
@@ -189,13 +189,13 @@ def waiver_warnings(
 
 
 def needed_facts(only: Sequence[str]) -> frozenset[str]:
-    """The facts that these rules need; all if none is named."""
+    """Return the facts that these rules need; all if none is named."""
     checks = {**_CLUSTER, **_ACCOUNT}
     return frozenset(fact for rule_id in only or checks for fact in (checks[rule_id].fact, *checks[rule_id].also))
 
 
 def worst_first(results: Iterable[PostureResult]) -> tuple[PostureResult, ...]:
-    """Broken rules first, then unknown ones; the most severe first."""
+    """Sort results: broken rules before unknown ones, and the most severe first."""
     outcomes, severities = list(PostureOutcome), list(Severity)
     order = list(EVERY_RULE)
     return tuple(
@@ -227,7 +227,7 @@ def _judge_rules(
         rule = EVERY_RULE[rule_id]
         seen = tuple(
             _with_fix(with_waiver(observation, rule_id, scope_names, waivers, facts.at), rule, cluster_id)
-            for observation in _observed(check, facts)
+            for observation in _run_check(check, facts)
         )
         order = list(PostureOutcome)
         ranked = tuple(sorted(seen, key=lambda observation: order.index(observation.outcome)))
@@ -235,8 +235,8 @@ def _judge_rules(
     return worst_first(results)
 
 
-def _observed(check: _Check, facts: ClusterFacts | AccountFacts) -> Iterator[Observation]:
-    """What the check observes; a fact that could not be read is an unknown observation with the reason."""
+def _run_check(check: _Check, facts: ClusterFacts | AccountFacts) -> Iterator[Observation]:
+    """Run a rule's check; a fact that could not be read gives an unknown observation with the reason."""
     fact: Outcome[Any] | Any = getattr(facts, check.fact)
     if check.fact in _READ_FROM_HSMS and isinstance(facts, ClusterFacts) and facts.is_parked:
         yield not_applicable("the cluster is parked")
@@ -248,7 +248,7 @@ def _observed(check: _Check, facts: ClusterFacts | AccountFacts) -> Iterator[Obs
 
 
 def _with_fix(observation: Observation, rule: PostureRule, cluster_id: str | None) -> Observation:
-    """A broken rule always names a next command: its own if the observation has none."""
+    """Give a broken observation the rule's own fix if it has none, so that there is always a next command."""
     fix = observation.fix
     if not fix and observation.outcome is PostureOutcome.BROKEN:
         fix = rule.fix

@@ -30,7 +30,7 @@ KEY_RULES: Mapping[str, PostureRule] = {
 
 
 def key_observations(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[Observation]:
-    """What `key lint` found about one rule, one observation for each kind of violation."""
+    """Yield what `key lint` found about one rule, one observation for each kind of violation."""
     result = next(judged for judged in lint.rules if judged.rule.rule_id == rule_id)
     if result.beyond:
         yield not_applicable(result.beyond)

@@ -22,7 +22,7 @@ _REVOKE = "revoke-security-group-ingress"
 
 
 def exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-01. Instances come first, so that they are registered before their rule is revoked."""
+    """Check who can reach the HSMs (NW-01). Instances come first, to be registered before their rule is revoked."""
     open_sources = {access.source.name for access in network.exposure.opened if access.sure}
     for host in network.hosts:
         observe = broken if host.admitted_as in open_sources else unknown
@@ -105,7 +105,7 @@ def _of_group(
 
 
 def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) -> str:
-    """The commands that replace the rules that admit an address range by rules for the registered clients in it.
+    """Return the commands that replace the rules that admit an address range by rules for the registered clients in it.
 
     Empty if such a rule is about other ports too.
     """

@@ -85,7 +85,7 @@ verbs = (drill,)
 
 
 def _backup(session: Session, cluster: str | None, name: str | None) -> Backup:
-    """The named backup, or the cluster's newest; the cluster can be deleted or in another region."""
+    """Return the named backup, or the cluster's newest; the cluster can be deleted or in another region."""
     from hsmctl.recovery.drills import Drills
 
     connection = session.connection

@@ -79,7 +79,7 @@ class RestoredContents:
 def judge_drill(
     base: DrillResult, manifest: Manifest, restored: RestoredContents, evidence: InterimEvidence
 ) -> DrillResult:
-    """The result with its verdict. It fails only for what the cluster is known to have had at the backup's time."""
+    """Give a drill its verdict. It fails only for what the cluster is known to have had at the backup's time."""
     wanted_keys = manifest.keys_seen_by({*manifest.listed_by} - restored.unread.keys())
     entries = (*restored.users, *restored.keys)
     all_differences, more = differences((*manifest.users, *wanted_keys), entries)
@@ -123,7 +123,7 @@ def _with_differences(base: DrillResult, named: Sequence[BackupDifference]) -> D
 def _without_differences(
     base: DrillResult, manifest: Manifest, restored: RestoredContents, user_count: int, key_count: int
 ) -> DrillResult:
-    """The result if this many users and keys of the manifest came back, and nothing is known to be lost."""
+    """Return the result if this many users and keys of the manifest came back, and nothing is known to be lost."""
     if restored.unread:
         users = user_names([*restored.unread])
         fix = f"use the password that {users} had at the time of the backup, and repeat the restore test"
@@ -180,16 +180,16 @@ def _interim_notes(
 
 
 def drill_results(records: Iterable[Mapping[str, Any]]) -> dict[str, DrillResult]:
-    """The results in the journal by the id of their drill; garbled records are left out."""
+    """Return the results in the journal by the id of their drill; garbled records are left out."""
     found = {}
     for record in records:
         if record.get("kind") == RECORD:
             with suppress(KeyError, TypeError, ValueError):
-                found[record["result"]["drill_id"]] = _stored(restore_advice(record)["result"])
+                found[record["result"]["drill_id"]] = _parse_result(restore_advice(record)["result"])
     return found
 
 
-def _stored(fields: Mapping[str, Any]) -> DrillResult:
+def _parse_result(fields: Mapping[str, Any]) -> DrillResult:
     found = (BackupDifference(**each | {"mismatch": Mismatch(each["mismatch"])}) for each in fields["differences"])
     typed: dict[str, Any] = {name: datetime.fromisoformat(fields[name]) for name in ("at", "backup_at")}
     typed |= {"verdict": DrillVerdict(fields["verdict"]), "differences": tuple(found), "notes": tuple(fields["notes"])}
@@ -198,11 +198,11 @@ def _stored(fields: Mapping[str, Any]) -> DrillResult:
 
 
 def origin(backup: Backup) -> str:
-    """The cluster whose keys a backup or a copy of it holds."""
+    """Return the cluster whose keys a backup or a copy of it holds."""
     return backup.cluster_id or backup.source_cluster
 
 
 def ready_backups(backups: Iterable[Backup], cluster_id: str) -> list[Backup]:
-    """The READY backups of a cluster, and copies of them, newest first."""
+    """Return the READY backups of a cluster, and copies of them, newest first."""
     ready = (each for each in backups if each.state is BackupState.READY and origin(each) == cluster_id)
     return sorted(ready, key=lambda each: str(each.created), reverse=True)

@@ -22,7 +22,7 @@ _SHARE = "CN_SHARE_OBJECT"
 
 
 class Blame(Enum):
-    """Why a backup differs from a manifest."""
+    """Classifies why a backup differs from a manifest."""
 
     BACKUP = auto()
     CHANGE = auto()
@@ -32,7 +32,7 @@ class Blame(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InterimEvidence:
-    """What was read of the original cluster."""
+    """Holds what was read of the original cluster, to explain differences with."""
 
     logs: Mapping[str, Sequence[AuditEntry]] = field(default_factory=dict)
     """By HSM, for the `log_period`."""
@@ -43,12 +43,12 @@ class InterimEvidence:
 
 
 def log_period(manifest_at: datetime, backup_at: datetime) -> tuple[datetime, datetime]:
-    """The time between the two, with room for other clocks and for the duration of both."""
+    """Return the period between manifest and backup, with a margin for clock skew and for their duration."""
     return min(manifest_at, backup_at) - CLOCKS_APART, max(manifest_at, backup_at) + CLOCKS_APART
 
 
 class Interim:
-    """The time between a manifest and a backup."""
+    """Explains differences by what happened between a manifest and a backup."""
 
     def __init__(
         self, manifest: Manifest, backup_at: datetime, restored: Sequence[ManifestEntry], evidence: InterimEvidence
@@ -75,7 +75,7 @@ class Interim:
         self._numbers_match = not logged_handles or not self._known_handles.isdisjoint(logged_handles - {0})
 
     def blame(self, difference: BackupDifference) -> Blame:
-        """Why a key or user differs."""
+        """Return why a key or user differs."""
         is_user = difference.kind == USER
         is_attribute = difference.mismatch is Mismatch.ATTRIBUTES
         is_unchanged = _identity(difference) in self._unchanged
@@ -83,7 +83,7 @@ class Interim:
             return Blame.BACKUP
         if is_attribute and _identity(difference) in self._restored_as_today:
             return Blame.CHANGE
-        logged = self._by_time(self._explaining_events(difference))
+        logged = self._blame_by_time(self._explaining_events(difference))
         if logged is not Blame.BACKUP:
             return logged
         if is_user and is_attribute:  # the logs show neither a lock nor MFA, and a lock may have ended since
@@ -93,10 +93,10 @@ class Interim:
         return Blame.UNKNOWN
 
     def blame_count(self, lacking: int) -> Blame:
-        """Why the backup has this many fewer of the keys that were only counted. A count is some minutes old."""
+        """Return why the backup has this many fewer of the keys that were only counted. A count is some minutes old."""
         handles = self._handles_with(self._key_opcodes) - self._known_handles
         short_lived = self._handles_with(CREATES) & self._handles_with({TOMBSTONE, "CN_DESTROY_OBJECT"})
-        blames = [self._by_time(self._events_of(handle, self._key_opcodes)) for handle in handles - short_lived]
+        blames = [self._blame_by_time(self._events_of(handle, self._key_opcodes)) for handle in handles - short_lived]
         if blames.count(Blame.CHANGE) >= lacking:
             return Blame.CHANGE
         has_user_changes = any(
@@ -107,7 +107,7 @@ class Interim:
         return Blame.BACKUP
 
     def _events_by_subject(self, entries: Iterable[AuditEntry]) -> Mapping[int | str, Sequence[AuditEntry]]:
-        """The entries by the handle of their key, or else by their user; under 0 if they name neither."""
+        """Group log entries by the handle of their key, or else by their user; under 0 if they name neither."""
         events: dict[int | str, list[AuditEntry]] = defaultdict(list)
         for entry in entries:
             for subject in entry.handles or (entry.user.lower() or 0,):
@@ -123,7 +123,7 @@ class Interim:
         return {subject for subject in self._events if isinstance(subject, int) and self._events_of(subject, opcodes)}
 
     def _explaining_events(self, difference: BackupDifference) -> list[AuditEntry]:
-        """The logged changes that lead to this difference if they lie between the manifest and the backup."""
+        """Return the logged changes that lead to this difference if they lie between the manifest and the backup."""
         if difference.kind == USER:
             return self._events_of(difference.name.lower(), self._user_opcodes)
         owner = self._keys[difference.reference].attributes.get("owners", "")
@@ -134,8 +134,8 @@ class Interim:
             opcodes.add(_SHARE)
         return self._events_of(_handle(difference.reference), opcodes) + self._events_of(owner, self._user_opcodes)
 
-    def _by_time(self, events: Sequence[AuditEntry]) -> Blame:
-        """A change explains a difference if it lies on the manifest's side of the backup, and may if it is close."""
+    def _blame_by_time(self, events: Sequence[AuditEntry]) -> Blame:
+        """Judge by time: a change between manifest and backup explains a difference, and one close to them may."""
         if self._is_manifest_older:
             is_between = any(event.at < self._backup_at for event in events)
             is_close = bool(events)  # the backup may still have been running
@@ -156,12 +156,12 @@ def _identity(entry: ManifestEntry | BackupDifference) -> tuple[str, str]:
 
 
 def _equal_in(entries: Sequence[ManifestEntry], others: Sequence[ManifestEntry]) -> set[tuple[str, str]]:
-    """Those of the entries that the others have without a difference."""
+    """Return the identities of the entries that `others` has without a difference."""
     return set(map(_identity, entries)) - set(map(_identity, differences(entries, others)[0]))
 
 
 def _log_gap(logs: Mapping[str, Sequence[AuditEntry]], *ends: datetime) -> str:
-    """Why the logs may lack a change. The login of a manifest and a backup each leave an entry."""
+    """Return why the logs may lack a change. The login of a manifest and a backup each leave an entry."""
     times = [entry.at for log in logs.values() for entry in log]
     if not all(any(abs(time - end) <= CLOCKS_APART for time in times) for end in ends):
         return "the audit logs do not cover that time"

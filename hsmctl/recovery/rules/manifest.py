@@ -103,7 +103,7 @@ class BackupDifference:
 
 
 def user_entries(users: Iterable[HsmUser]) -> tuple[ManifestEntry, ...]:
-    """The entries of these users."""
+    """Return the entries of these users."""
     return tuple(
         ManifestEntry(
             kind=USER,
@@ -160,13 +160,13 @@ def differences(
     """How the restored entries differ, worst first, and how many of them the manifest does not have."""
     found: list[BackupDifference] = []
     for same in _SAME:
-        pairs, wanted, restored = _paired(wanted, restored, same)
-        found += filter(None, (_compared(*pair) for pair in pairs))
+        pairs, wanted, restored = _pair_entries(wanted, restored, same)
+        found += filter(None, (_compare_pair(*pair) for pair in pairs))
     found += [_difference(each, Mismatch.MISSING, "missing in the backup") for each in wanted]
     return tuple(sorted(found, key=lambda each: (list(Mismatch).index(each.mismatch), each.name))), len(restored)
 
 
-def _paired(
+def _pair_entries(
     wanted: Sequence[ManifestEntry], restored: Sequence[ManifestEntry], same: Callable[[ManifestEntry], Hashable]
 ) -> tuple[list[tuple[ManifestEntry, ManifestEntry]], list[ManifestEntry], list[ManifestEntry]]:
     """The pairs, and what is left of both sides."""
@@ -183,7 +183,7 @@ def _paired(
     return pairs, left, [entry for entries in free.values() for entry in entries]
 
 
-def _compared(wanted: ManifestEntry, restored: ManifestEntry) -> BackupDifference | None:
+def _compare_pair(wanted: ManifestEntry, restored: ManifestEntry) -> BackupDifference | None:
     """How a pair differs; attributes that only one release of cloudhsm-cli prints are left out."""
     if wanted.fingerprint != restored.fingerprint:
         return _difference(wanted, Mismatch.DIFFERENT, "different key value in the backup")

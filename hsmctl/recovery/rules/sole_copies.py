@@ -42,7 +42,7 @@ def by_readings(readings: Sequence[Reading], lost: set[str], left: set[str]) -> 
 
 
 def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str], *, needs_list: bool) -> RecoveryFinding:
-    """What the coverage of keys and the counts of HSMs say about sole copies.
+    """Return what the coverage of keys and the counts of HSMs say about sole copies.
 
     With `needs_list`, equal counts are enough only for the users whose keys need not be listed.
     """
@@ -76,7 +76,7 @@ def _no_difference(evidence: ClusterEvidence, hsms: int, counts: int, *, needs_l
 
 
 def _listed_keys(scope: KeyScope, *, are_others_counted: bool, needs_list: bool) -> RecoveryFinding:
-    """The finding if every HSM has the keys that were listed."""
+    """Return the finding if every HSM has the keys that were listed."""
     others = scope.others("compared by count" if are_others_counted else "not listed")
     says = "; ".join((f"every HSM has {scope.keys}. {others}".rstrip(". "), *scope.failures))
     if scope.complete or (are_others_counted and (scope.is_enough or not needs_list)):
