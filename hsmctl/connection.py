@@ -100,7 +100,7 @@ class Connection:
     """The Name tags of the clusters whose settings were asked for, by id."""
 
     def use(self, kind: Callable[..., T]) -> T:
-        """This connection's service or adapter of a class, made when it is first asked for.
+        """Return this connection's service or adapter of a class, and make it at the first request.
 
         It is made from the connection; an adapter that also serves without one has a class method `of` for that.
         """
@@ -127,7 +127,7 @@ class Connection:
         self.use_settings(replace(self.settings, context=context_with(self.context, new)))
 
     def with_new_settings(self, new: NewSettings | None) -> Connection:
-        """The same connection as it is with the settings of a plan, whether or not they are saved."""
+        """Return the same connection as it is with the settings of a plan, whether or not they are saved."""
         if new is None:
             return self
         _ = self.clients, self.consoles  # made now, so that both use the same connections to hosts
@@ -136,14 +136,14 @@ class Connection:
         return twin
 
     def as_user(self, user: Login) -> Connection:
-        """The same connection for services that log in to every token as this crypto user."""
+        """Return the same connection for services that log in to every token as this crypto user."""
         twin = copy(self)
         twin._parts = {}
         twin._user = user
         return twin
 
     def for_change(self) -> Connection:
-        """The same connection for the services of one change, which keep what is typed for it to themselves."""
+        """Return the same connection for the services of one change, which keep what is typed for it to themselves."""
         twin = copy(self)
         twin._parts = {}
         twin.answers = self.answers.copy()
@@ -152,7 +152,7 @@ class Connection:
         return twin
 
     def for_one_reading(self) -> Connection:
-        """The same connection for many reads at one moment: it asks AWS each question once, and must change nothing."""
+        """Return a connection for many reads at one moment: it asks AWS each question once, and changes nothing."""
         from hsmctl.aws.account import Account
 
         _ = self.clients, self.consoles  # made now, so that both use the same connections to hosts
@@ -165,11 +165,11 @@ class Connection:
 
     @property
     def context(self) -> Context:
-        """The context in force."""
+        """Return the context in force."""
         return self.settings.context
 
     def context_of(self, cluster: Cluster | str | None) -> Context:
-        """The context with the users, passwords, CA file and client hosts of one cluster.
+        """Return the context with the users, passwords, CA file and client hosts of one cluster.
 
         A text is the cluster's id, or the name of a cluster that has yet to be created. Without a cluster it is the
         context as written. AWS is asked for the Name tag of an id once, and only if a setting depends on it.
@@ -187,7 +187,7 @@ class Connection:
         return for_cluster(self.context, cluster, self._cluster_names[cluster])
 
     def _name_for_settings(self, cluster_id: str) -> str:
-        """The cluster's Name tag; empty, without a request, if no setting depends on it."""
+        """Return the cluster's Name tag; empty, without a request, if no setting depends on it."""
         if not depends_on_name(self.context, cluster_id):
             return ""
         try:
@@ -199,7 +199,7 @@ class Connection:
             raise Conflict(error.what, why, fix) from error
 
     def host_names(self, cluster: Cluster | str | None, among: Iterable[str] | None = None) -> tuple[str, ...]:
-        """The client hosts that the context gives a cluster, in its order; by default among those with cloudhsm-cli."""
+        """Return a cluster's client hosts in the context's order; by default only those with cloudhsm-cli."""
         if among is None:
             if cluster and _id_of(cluster) in self.named_hosts:
                 return (self.named_hosts[_id_of(cluster)],)
@@ -211,12 +211,12 @@ class Connection:
 
     @cached_property
     def clock(self) -> Clock:
-        """The machine's clock."""
+        """Return the machine's clock."""
         return SystemClock()
 
     @cached_property
     def aws(self) -> Aws:
-        """The session with AWS.
+        """Return the session with AWS.
 
         Raises:
             UsageError: a lab context names another machine, or an AWS context names this one.
@@ -258,14 +258,14 @@ class Connection:
 
     @property
     def aws_requests(self) -> int:
-        """The number of requests sent to AWS. Counting does not open the session, which tokens alone do not need."""
+        """Count the requests sent to AWS, without opening the session, which tokens alone do not need."""
         if "aws" in vars(self):
             return self.aws.requests
         return 0
 
     @cached_property
     def account(self) -> Account:
-        """The caller and the clusters."""
+        """Return the account, which knows the caller and the clusters."""
         from hsmctl.aws.account import Account
 
         if has_only_tokens(self.context):  # its changes need no AWS, so wrong AWS settings must not stop them
@@ -275,7 +275,7 @@ class Connection:
 
     @cached_property
     def bucket(self) -> Bucket | None:
-        """The folder in S3 that the context's team shares; None if it has none."""
+        """Return the folder in S3 that the context's team shares; None if it has none."""
         if self.context.state is None:
             return None
         from hsmctl.state.io.s3_bucket import S3Bucket
@@ -284,7 +284,7 @@ class Connection:
 
     @cached_property
     def state(self) -> LocalState | SharedState:
-        """What hsmctl stores: on this machine, or in the team's bucket."""
+        """Return what hsmctl stores: on this machine, or in the team's bucket."""
         from hsmctl.state.local_state import LocalState
 
         local = LocalState(self.settings.state_folder, self.clock)
@@ -296,43 +296,43 @@ class Connection:
 
     @cached_property
     def journal(self) -> Journal:
-        """The append-only record of changes."""
+        """Return the append-only record of changes."""
         return self.state.journal
 
     @cached_property
     def locks(self) -> Locks:
-        """The locks of clusters."""
+        """Return the locks of clusters."""
         return self.state.locks
 
     @cached_property
     def holds(self) -> Holds:
-        """The holds on clusters."""
+        """Return the holds on clusters."""
         return self.state.holds
 
     @cached_property
     def history(self) -> History:
-        """Earlier sync checks."""
+        """Return the store of earlier sync checks."""
         return self.state.history
 
     @cached_property
     def initializations(self) -> InitializationStore:
-        """How far the initializations of clusters have come."""
+        """Return how far the initializations of clusters have come."""
         return self.state.initializations
 
     @cached_property
     def breaker(self) -> FileBreaker:
-        """Refused PINs, which are not tried again."""
+        """Return the record of refused PINs, which keeps them from being tried again."""
         from hsmctl.token.io.pin_breaker import FileBreaker
 
         return FileBreaker(self.settings.state_folder, self.clock)
 
     def login_gate(self, breaker: FileBreaker) -> LoginGate:
-        """Stops a login whose password was refused before, here or on another machine of the team."""
+        """Return the gate that stops a login whose password was refused before, here or elsewhere in the team."""
         return lambda replica, login, deadline: self.state.logins.gate(breaker, replica, login, deadline)
 
     @cached_property
     def operations(self) -> Operations:
-        """Applies plans, and resumes interrupted ones."""
+        """Return the service that applies plans and resumes interrupted ones."""
         from hsmctl.change.operations import Operations
 
         return Operations(
@@ -341,7 +341,7 @@ class Connection:
 
     @cached_property
     def surroundings(self) -> Surroundings:
-        """What the names in plans mean on this machine and in this context."""
+        """Return what the names in plans mean on this machine and in this context."""
         from hsmctl.change.surroundings import Surroundings
         from hsmctl.host.io.context_meanings import ContextMeanings
         from hsmctl.state.local_state import LocalState
@@ -356,7 +356,7 @@ class Connection:
 
     @cached_property
     def hosts(self) -> HostConnections:
-        """The client hosts of the context, and this machine."""
+        """Return the client hosts of the context, and this machine."""
         from hsmctl.host.io.client_hosts import HostConnections
         from hsmctl.host.io.shared_hosts import IDLE_SECONDS
         from hsmctl.host.io.ssh_config import SshAddress
@@ -377,7 +377,7 @@ class Connection:
 
     @cached_property
     def consoles(self) -> CliConsoles:
-        """cloudhsm-cli on the client hosts."""
+        """Return the adapter that runs cloudhsm-cli on the client hosts."""
         from hsmctl.host.io.cli_console import CliConsoles
         from hsmctl.token.io.pin_breaker import FileBreaker
 
@@ -386,7 +386,7 @@ class Connection:
 
     @cached_property
     def host_choice(self) -> HostChoice:
-        """Goes on to a cluster's next client host if one does not work."""
+        """Return the service that goes on to a cluster's next client host if one does not work."""
         from hsmctl.host.host_choice import HostChoice
 
         def remember(cluster_id: str, host: str, says: str) -> None:
@@ -398,7 +398,7 @@ class Connection:
 
     @cached_property
     def console(self) -> ConsoleChooser:
-        """Chooses the client host whose cloudhsm-cli is asked about a cluster."""
+        """Return the service that chooses the client host whose cloudhsm-cli is asked about a cluster."""
         from hsmctl.host.io.console_chooser import ConsoleChooser
 
         return ConsoleChooser(
@@ -407,21 +407,21 @@ class Connection:
 
     @cached_property
     def clients(self) -> HostClients:
-        """The set-up of the CloudHSM client on the client hosts."""
+        """Return the set-up of the CloudHSM client on the client hosts."""
         from hsmctl.host.io.client_setup import HostClients
 
         return HostClients(self.hosts, self.context.clients, self.clock)
 
     @cached_property
     def libraries(self) -> LibraryCheck:
-        """Knows which cluster CloudHSM's PKCS#11 library serves on each host."""
+        """Return the check that knows which cluster CloudHSM's PKCS#11 library serves on each host."""
         from hsmctl.host.library_check import LibraryCheck
 
         return LibraryCheck(self.context, lambda: self.hosts, lambda: self.account, self.host_names, self.clock)
 
     @cached_property
     def tokens(self) -> Tokens:
-        """Opens tokens over every transport.
+        """Return the adapter that opens tokens over every transport.
 
         A cluster's library must be configured for that cluster. The client hosts are then asked whether the user is
         locked.
@@ -466,19 +466,19 @@ class Connection:
 
     @property
     def token_opener(self) -> TokenOpener:
-        """Opens the first token that answers, logged in."""
+        """Return the service that opens the first token that answers, and logs in."""
         from hsmctl.token.token_opener import TokenOpener
 
         return TokenOpener(clock=self.clock, tokens=self.tokens, login=self.login)
 
     @property
     def poll_interval(self) -> float:
-        """The most seconds between two looks at a change that takes its time."""
+        """Return the most seconds between two looks at a change that takes its time."""
         return self.context.conveniences.poll_seconds
 
     @property
     def grace_time(self) -> float:
-        """Seconds after a request without an answer in which its effect can still appear in AWS's listing."""
+        """Return for how many seconds the effect of an unanswered request can still appear in AWS's listing."""
         return self.context.conveniences.request_grace_seconds
 
     def plan(
@@ -493,7 +493,7 @@ class Connection:
         warnings: tuple[str, ...] = (),
         cost: str = "",
     ) -> Plan:
-        """A plan about resources of this account and region, made now; the playbook of `noun` runs its steps."""
+        """Return a plan about resources of this account and region, made now; the playbook of `noun` runs its steps."""
         from hsmctl.change.rules.plan import Plan, Precondition
 
         cluster_id = None
@@ -516,11 +516,11 @@ class Connection:
         )
 
     def lab_connection(self) -> Connection:
-        """A connection to the lab, whose context a started lab has written."""
+        """Return a connection to the lab, whose context a started lab has written."""
         return Connection(load_lab_context(self.settings), self.ask)
 
     def replica(self, name: str, cluster_id: str | None, user: str = "") -> Replica:
-        """The replica of this name, among the context's tokens or in a cluster; `user` is a chosen crypto user."""
+        """Find the replica of this name, among the context's tokens or in a cluster; `user` is a crypto user."""
         if cluster_id is None or any(entry.name == name for entry in self.context.tokens):
             replicas = self.token_replicas()
         elif name == cluster_id:
@@ -544,13 +544,13 @@ class Connection:
         return replace(replica, user=user)
 
     def stored_login(self, cluster: Cluster | str | None) -> Login | None:
-        """The crypto user that checks keys; None if its password would have to be typed."""
+        """Return the crypto user that checks keys; None if its password would have to be typed."""
         if is_stored(self._checking_entry(cluster).password):
             return self.checking_login(cluster)
         return None
 
     def replicas(self, cluster: Cluster) -> tuple[Replica, ...]:
-        """What a sync check reads of a cluster: its HSMs in the lab, elsewhere its entries among the tokens.
+        """Return what a sync check reads of a cluster: its HSMs in the lab, elsewhere its entries among the tokens.
 
         Raises:
             UsageError: the context names no token; SDK 5 cannot address one HSM of a real cluster.
@@ -565,7 +565,7 @@ class Connection:
         raise no_token_error(self.context, cluster.cluster_id, no_entry(cluster.cluster_id))
 
     def key_replicas(self, cluster: Cluster, user: str = "") -> tuple[Replica, ...]:
-        """Where key work on a cluster is done: as `replicas`, but a cluster without an entry has its implied token.
+        """Return where key work on a cluster is done: its `replicas`, or its implied token if it has no entry.
 
         `user` is a crypto user that was chosen instead of the cluster's; the caller gives it to the replicas.
 
@@ -591,7 +591,7 @@ class Connection:
         return Replica.implied(cluster_id)
 
     def token_replicas(self) -> tuple[Replica, ...]:
-        """The context's PKCS#11 tokens.
+        """Return the context's PKCS#11 tokens.
 
         Raises:
             UsageError: the context names none.
@@ -601,7 +601,7 @@ class Connection:
         return token_replicas(self.context)
 
     def tokens_by_name(self) -> dict[str, Replica]:
-        """The context's tokens by their names and labels; empty where it names none."""
+        """Return the context's tokens by their names and labels; empty where it names none."""
         if not self.context.tokens:
             return {}
         by_name = {replica.name: replica for replica in self.token_replicas()}
@@ -609,7 +609,7 @@ class Connection:
         return by_name | by_label
 
     def token(self, name: str) -> Replica:
-        """The context's token of this name, or the token of the cluster with this id."""
+        """Return the context's token of this name, or the token of the cluster with this id."""
         if name.startswith(ID_PREFIX) and all(entry.name != name for entry in self.context.tokens):
             for replica in self.key_replicas(self.account.anywhere(name)):
                 return replica
@@ -621,7 +621,7 @@ class Connection:
         )
 
     def login(self, replica: Replica) -> Login:
-        """The crypto user of a replica, its password read from where the context says."""
+        """Return the crypto user of a replica, its password read from where the context says."""
         if self._user is not None:
             return self._user
         if replica.user:
@@ -635,7 +635,7 @@ class Connection:
         return _login(owner.user, self.secret(source, Prompt(PromptKind.PASSWORD, name), replica.cluster_id))
 
     def _cluster_login(self, user: str, cluster_id: str) -> Login:
-        """Any crypto user of a cluster; a password that its settings do not name is asked for."""
+        """Return the login of any crypto user of a cluster, and ask for a password that no setting names."""
         context = self.context_of(cluster_id)
         source = context.passwords.get(user, Source(SourceKind.PROMPT))
         for entry in context.tokens:
@@ -646,7 +646,7 @@ class Connection:
         return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
 
     def login_name(self, replica: Replica) -> str:
-        """Whose password a replica gets. A typed one is reused by this name, so unrelated tokens never share it."""
+        """Return the name under which a replica's typed password is reused; unrelated tokens never share it."""
         owner = self.login_entry(replica)
         context = self.context
         name = owner.user or replica.name
@@ -664,7 +664,7 @@ class Connection:
         return name
 
     def login_entry(self, replica: Replica) -> Context | TokenEntry:
-        """The settings that name the crypto user of a replica: its token's, else its cluster's."""
+        """Return the settings that name the crypto user of a replica: its token's, else its cluster's."""
         for entry in self.context.tokens:
             if entry.name == replica.name and not (entry.password and is_template(entry.password)):
                 return entry
@@ -672,14 +672,14 @@ class Connection:
         return next((entry for entry in context.tokens if entry.name == replica.name), context)
 
     def checking_login(self, cluster: Cluster | str | None) -> Login | None:
-        """The crypto user that checks keys; None where the context does not name one with its password."""
+        """Return the crypto user that checks keys; None where the context does not name one with its password."""
         entry = self._checking_entry(cluster)
         if not entry.user or entry.password is None:
             return None
         return _login(entry.user, self.secret(entry.password, Prompt(PromptKind.PASSWORD, entry.user), cluster))
 
     def _checking_entry(self, cluster: Cluster | str | None) -> Context | TokenEntry:
-        """The settings that name the crypto user of a cluster: its own, else those of one of its tokens."""
+        """Return the settings that name the crypto user of a cluster: its own, else those of one of its tokens."""
         context = self.context_of(cluster)
         if context.user or not cluster:
             return context
@@ -687,7 +687,7 @@ class Connection:
         return next((token for token in context.tokens if token.cluster == cluster_id and token.user), context)
 
     def checking_source(self, cluster_id: str, user: str) -> Source | None:
-        """Where a listing of a cluster's keys reads the password of a crypto user; None if no setting says."""
+        """Return where a listing of a cluster's keys reads the password of a crypto user; None if no setting says."""
         context = self.context_of(cluster_id)
         entry = self._checking_entry(cluster_id)
         if user.lower() == entry.user.lower() and entry.password:
@@ -699,7 +699,7 @@ class Connection:
         return context.passwords.get(user.lower()) or next(stored, None)
 
     def named_crypto_users(self, cluster_id: str) -> tuple[str, ...]:
-        """The crypto user that checks a cluster's keys and its `crypto_users`, in lower case."""
+        """Return the crypto user that checks a cluster's keys and its `crypto_users`, in lower case."""
         entry = self._checking_entry(cluster_id)
         names = self.context_of(cluster_id).crypto_users
         if entry.user and self.checking_source(cluster_id, entry.user):
@@ -707,7 +707,7 @@ class Connection:
         return tuple(dict.fromkeys(map(str.lower, names)))
 
     def user_login(self, cluster_id: str, user: str) -> Login:
-        """A crypto user that lists a cluster's keys; a password that no setting names is asked for."""
+        """Return a crypto user that lists a cluster's keys; a password that no setting names is asked for."""
         checking_user = self._checking_entry(cluster_id).user
         if user == checking_user.lower():
             user = checking_user  # a typed password is kept under the name as it is written
@@ -715,11 +715,11 @@ class Connection:
         return _login(user, self.secret(source, Prompt(PromptKind.PASSWORD, user), cluster_id))
 
     def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
-        """The secret from its source, read once in a run; a typed one is asked for once for each cluster."""
-        return self._cached(self.passwords, source, prompt, cluster)
+        """Return the secret from its source, read once in a run; a typed one is asked for once for each cluster."""
+        return self._read_once(self.passwords, source, prompt, cluster)
 
     def asked(self, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
-        """A secret that is read once for each change: from where the cluster's password is kept, else typed.
+        """Return a secret that is read once for each change: from where the cluster's password is kept, else typed.
 
         The cluster is None only for a secret that belongs to none, such as the passphrase of a key file.
         """
@@ -729,13 +729,13 @@ class Connection:
             source = context.password_source(prompt.owner)
             if source is None and prompt.owner.lower() == context.user.lower() and is_stored(context.password):
                 source = context.password
-        secret = self._cached(self.answers, source or Source(SourceKind.PROMPT), prompt, cluster)
+        secret = self._read_once(self.answers, source or Source(SourceKind.PROMPT), prompt, cluster)
         if is_stored(source):
             _check_without_user(prompt.owner, secret)
         return secret
 
     def carry_answers(self, name: str, cluster_id: str) -> None:
-        """What was typed for a cluster before it was created applies to it from now on."""
+        """Keep the secrets that were typed for a cluster before it was created, now under its id."""
         self.answers.move(_typed_for(name), _typed_for(cluster_id))
         self.passwords.move(_typed_for(name), _typed_for(cluster_id))
 
@@ -744,8 +744,8 @@ class Connection:
         self.passwords.forget_refused()
         self.passwords.of(_typed_for(cluster_id), Prompt(PromptKind.PASSWORD, user), lambda _: password)
 
-    def _cached(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
-        """What is typed for one cluster is never used for another."""
+    def _read_once(self, cache: SecretCache, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
+        """Read a secret once. What is typed for one cluster is never used for another."""
         if is_template(source):
             why = f"its source has {PLACEHOLDER}, and it is not known which cluster is meant"
             raise UsageError(prompt, why, set_token_cluster())
@@ -757,10 +757,12 @@ class Connection:
         is_existing = prompt.kind in (PromptKind.PASSWORD, PromptKind.CURRENT_PASSWORD)
         if is_existing and self.known_password and (known := self.known_password(cluster_id, prompt.owner)):
             return cache.of(known, prompt, self.ask)
-        return cache.of(_typed_for(cluster_id), prompt, lambda _: self.ask(self._naming_cluster(prompt, cluster_id)))
+        return cache.of(
+            _typed_for(cluster_id), prompt, lambda _: self.ask(self._prompt_with_cluster(prompt, cluster_id))
+        )
 
-    def _naming_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:
-        """The prompt with the cluster's id, where the operator could think of another cluster."""
+    def _prompt_with_cluster(self, prompt: Prompt, cluster_id: str) -> Prompt:
+        """Return the prompt with the cluster's id, where the operator could think of another cluster."""
         if prompt.owner.endswith(cluster_id):
             return prompt
         context_clusters = self.context.clusters or tuple(entry.cluster for entry in self.context.tokens)
@@ -801,42 +803,42 @@ class Service:
         self.connection = connection
 
     def use(self, kind: Callable[..., T]) -> T:
-        """Another service, or an adapter, of the same connection."""
+        """Return another service, or an adapter, of the same connection."""
         return self.connection.use(kind)
 
     @property
     def context(self) -> Context:
-        """The context in force."""
+        """Return the context in force."""
         return self.connection.context
 
     @property
     def clock(self) -> Clock:
-        """The machine's clock."""
+        """Return the machine's clock."""
         return self.connection.clock
 
     @property
     def journal(self) -> Journal:
-        """The append-only record of changes."""
+        """Return the append-only record of changes."""
         return self.connection.journal
 
     @property
     def account(self) -> Account:
-        """The caller and the clusters."""
+        """Return the account, which knows the caller and the clusters."""
         return self.connection.account
 
     @property
     def aws(self) -> Aws:
-        """The session with AWS."""
+        """Return the session with AWS."""
         return self.connection.aws
 
     @property
     def plane(self) -> ControlPlane:
-        """The cloudhsmv2 service of the context's region."""
+        """Return the cloudhsmv2 service of the context's region."""
         return self.connection.aws.plane
 
 
 def is_stored(password: Source | None) -> bool:
-    """Whether a password can be read without somebody who types it."""
+    """Return whether a password can be read without somebody who types it."""
     return password is not None and password.kind is not SourceKind.PROMPT
 
 
@@ -847,12 +849,12 @@ def _id_of(cluster: Cluster | str) -> str:
 
 
 def _typed_for(cluster: str) -> Source:
-    """The source under which the secrets that were typed for a cluster are kept."""
+    """Return the source under which the secrets that were typed for a cluster are kept."""
     return Source(SourceKind.PROMPT, (cluster,))
 
 
 def _login(user: str, password: Secret) -> Login:
-    """The crypto user with its password.
+    """Return the crypto user with its password.
 
     Raises:
         UsageError: as `_check_without_user`.

@@ -352,7 +352,7 @@ class Assumptions:
         says = (
             f"the library lacks {', '.join(missing)}" if missing else "the library has the expected vendor mechanisms"
         )
-        return _holds(says + _unnamed(facts), holds=not missing)
+        return _holds(says + _unnamed_mechanisms(facts), holds=not missing)
 
     def _read_library(self, _: Replica, token: Token) -> TokenFacts:
         self._certificates = sum(key.identity.object_class is ObjectClass.CERTIFICATE for key in token.inventory().keys)
@@ -425,7 +425,7 @@ def _action(error: HsmctlError) -> str:
     return _matching(rf"(?:{services}):[A-Z][A-Za-z]+", error.what.split()[:1]) or "access"
 
 
-def _unnamed(facts: TokenFacts) -> str:
+def _unnamed_mechanisms(facts: TokenFacts) -> str:
     vendor = (found for found in facts.mechanisms if found.number >= _FIRST_VENDOR_NUMBER)
     others = [f"{found.number:#x}" for found in vendor if not found.name.startswith("CLOUDHSM_")]
     if others:
@@ -434,5 +434,5 @@ def _unnamed(facts: TokenFacts) -> str:
 
 
 def _matching(pattern: str, texts: Iterable[str]) -> str:
-    """Those texts from outside that can be no name or id."""
+    """Join the texts that match a pattern, so that no name or id from outside is repeated."""
     return ", ".join(sorted(text for text in texts if re.fullmatch(pattern, text)))

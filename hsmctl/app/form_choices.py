@@ -45,7 +45,7 @@ _USUAL_SIZES = {KeyKind.RSA: ("2048", "3072", "4096"), KeyKind.GENERIC: ("256", 
 
 
 def choice_words(field: Field, value: str) -> tuple[str, str]:
-    """The name of a choice and its meaning. Another command's option of the same name may mean something else."""
+    """Return the name of a choice and its meaning, which may differ for the same option of another command."""
     for pick in field.picks:
         if pick.value == value:
             return pick.title, pick.meaning
@@ -61,7 +61,7 @@ def choice_words(field: Field, value: str) -> tuple[str, str]:
 def narrowed(
     form: Form, values: FieldValues, cluster: Cluster | None, *, lab: bool, token_kinds: Sequence[KeyKind] = ()
 ) -> Form:
-    """The form with only the choices that these values and this cluster allow; None stands for any token.
+    """Return the form with only the choices that these values and this cluster allow; None stands for any token.
 
     `token_kinds` are the types of keys that the token can create, if that is known.
     """

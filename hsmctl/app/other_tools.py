@@ -41,7 +41,7 @@ _VERBS: Mapping[str, Sequence[str]] = {
 
 
 def meant_command(root: click.Group, arguments: Sequence[str]) -> str | None:
-    """The command for words such as `get clusters` or `describe-backups`; None if they suggest none."""
+    """Return the command for words such as `get clusters` or `describe-backups`; None if they suggest none."""
     words = [word for word in " ".join(arguments).replace("-", " ").split() if word not in ("aws", "cloudhsmv2")]
     for phrase, command in _PHRASES.items():
         if f"{' '.join(words)} ".startswith(f"{phrase} "):

@@ -67,7 +67,7 @@ _NEXT_BY_NOUN: Mapping[str, Command] = {
 
 
 def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
-    """The command that shows the result of a finished plan or continues its work; `found` are its steps' results."""
+    """Return the command that shows or continues the work of a finished plan; `found` are its steps' results."""
     actions = {step.action: step for step in plan.steps}
     cluster = found.get("cluster_id", plan.cluster_id or "")
     command = next(
@@ -94,7 +94,7 @@ def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
 
 
 def playbook_of(connection: Connection, noun: str) -> Playbook:
-    """What runs the steps of a noun's plans."""
+    """Return the playbook that runs the steps of a noun's plans."""
     if noun not in _PLAYBOOKS:
         raise Conflict(f"an operation of {noun}", "this version of hsmctl cannot resume it", "use the newer hsmctl")
     module, name = _PLAYBOOKS[noun]
@@ -124,7 +124,7 @@ def read_ahead(connection: Connection) -> None:
 
 
 def with_warnings(connection: Connection, plan: Plan) -> Plan:
-    """The plan with warnings about drift, recent changes of others, and the services that it can stop."""
+    """Add warnings about drift, recent changes of others, and the services that the plan can stop."""
     from hsmctl.app.drift import Drift
     from hsmctl.integration.rules.deletion_warnings import with_service_warnings
     from hsmctl.status.timeline import Timelines
@@ -134,7 +134,7 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
 
 
 def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
-    """The plan with the checks that the HSMs which it deletes hold no last copy, and that no client needs them."""
+    """Add the checks that the HSMs which a plan deletes hold no last copy, and that no client needs them."""
     from hsmctl.access.reach_check import ReachCheck
     from hsmctl.sync.removal_check import RemovalCheck
 
@@ -151,14 +151,14 @@ def end_if_parked(session: Session, cluster: Cluster) -> None:
 
 
 def blocked_zones(connection: Connection, cluster: Cluster) -> Mapping[str, int]:
-    """By zone, how many clients could not reach a new HSM there."""
+    """Count for each zone the clients that could not reach a new HSM there."""
     from hsmctl.access.reach_check import ReachCheck
 
     return connection.use(ReachCheck).blocked_zones(cluster)
 
 
 def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
-    """A plan that adds or deletes HSMs, with and without updates of the client hosts; None for any other plan."""
+    """Return a plan that adds or deletes HSMs, with and without updates of the client hosts; None for any other."""
     if not any(step.action in ("wait-hsm", "delete-hsm") for step in plan.steps):
         return None
     from hsmctl.access.client_updates import ClientUpdates
@@ -167,7 +167,7 @@ def client_choice(connection: Connection, plan: Plan) -> PlanChoice | None:
 
 
 def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> Plan:
-    """The plan with the updates of client hosts if the options or the context ask for them, else with warnings."""
+    """Add the updates of client hosts to a plan if the options or the context ask for them, else warnings."""
     choice = client_choice(connection, plan)
     if choice is None:
         return plan
@@ -177,7 +177,7 @@ def with_clients(connection: Connection, plan: Plan, options: ClientOptions) -> 
 
 
 def leaves_behind(connection: Connection, operation: Operation, *, ask_aws: bool) -> tuple[LeftBehind, ...]:
-    """What an operation leaves unless it is finished; AWS can be asked for ids that were not recorded."""
+    """Return what an operation leaves unless it is finished; AWS can be asked for ids that were not recorded."""
     from hsmctl.app.left_behind import left_behind, with_ids
     from hsmctl.cluster.io.backups import AwsBackups
 

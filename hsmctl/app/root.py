@@ -277,7 +277,7 @@ def _screenful() -> str:
 
 
 def complaint(error: click.ClickException, arguments: Sequence[str] = ()) -> UsageError:
-    """The error of click as an error of hsmctl."""
+    """Convert an error of click into an error of hsmctl."""
     context = error.ctx if isinstance(error, click.UsageError) else None
     path = context.command_path if context else "hsmctl"
     message = error.message if isinstance(error, NoSuchOption | NoSuchCommand) else error.format_message()
@@ -291,7 +291,7 @@ def complaint(error: click.ClickException, arguments: Sequence[str] = ()) -> Usa
 
 
 def _nearest(error: click.ClickException, context: click.Context | None, arguments: Sequence[str]) -> str | None:
-    """The most similar option or command."""
+    """Return the most similar option or command."""
     from difflib import get_close_matches
 
     from hsmctl.app.other_tools import meant_command
@@ -308,7 +308,7 @@ def _nearest(error: click.ClickException, context: click.Context | None, argumen
 
 
 def _split_short_options(arguments: Sequence[str]) -> list[str]:
-    """The words with `-o=json`, as kubectl allows it, made `-o json`; click would read the value as `=json`."""
+    """Rewrite kubectl's `-o=json` as `-o json`, because click would read the value as `=json`."""
     words: list[str] = []
     for word in arguments:
         if re.match(r"-[a-z]=", word) and "--" not in words:

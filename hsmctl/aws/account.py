@@ -94,7 +94,7 @@ class Account:
         return tuple(cluster for cluster in found if not ids or cluster.cluster_id in ids)
 
     def clusters(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
-        """These clusters, or the context's; deleted ones are left out."""
+        """Return these clusters, or the context's; deleted ones are left out."""
         return tuple(each for each in self.described(ids or self._wanted) if each.state is not ClusterState.DELETED)
 
     def cluster(self, cluster_id: str) -> Cluster:
@@ -142,7 +142,7 @@ class Account:
         )
 
     def only(self, cluster_id: str | None) -> Cluster:
-        """The cluster with this id, or the only cluster if no id is given; that of a restore test does not count."""
+        """Return the cluster with this id, or without one the only cluster; that of a restore test does not count."""
         if cluster_id is not None:
             return self.cluster(cluster_id)
         all_clusters = self.clusters()
@@ -201,7 +201,7 @@ class Account:
             self._answer(question, read, background=True)
 
     def has_asked(self, question: Hashable) -> bool:
-        """Whether `once` would give a kept answer, or wait for one that is on its way."""
+        """Return whether `once` would give a kept answer, or wait for one that is on its way."""
         return question in (self._kept or ())
 
     def clusters_ahead(self, ids: Sequence[str] = ()) -> None:

@@ -160,7 +160,7 @@ class Cluster:
 
     @property
     def is_temporary(self) -> bool:
-        """Whether a restore test has created it."""
+        """Return whether a restore test has created it."""
         return DRILL_TAG in self.tags and bool(self.source_backup_id)
 
     @property

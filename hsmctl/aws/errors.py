@@ -217,7 +217,7 @@ def refusal(action: str, error: ClientError, renewal: str) -> HsmctlError:
 
 
 def is_refused_as_sent(error: HsmctlError) -> bool:
-    """Whether CloudHSM has refused the request itself, and not for a permission, a quota or a passing failure."""
+    """Return whether CloudHSM refused the request itself, and not for a permission, a quota or a passing failure."""
     answer = getattr(error.__cause__, "response", None) or {}
     code = answer.get("Error", {}).get("Code", "")
     if any(word in f"{code} {error.why}".lower() for word in ("limit", "quota")):

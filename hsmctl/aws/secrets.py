@@ -40,7 +40,7 @@ class PasswordDenial(IamDenial):
 
 
 def reading_policy_hint(places: Sequence[str]) -> str:
-    """How to get a policy that reads these passwords, whether or not the context names them yet."""
+    """Return how to get a policy that reads these passwords, whether or not the context names them yet."""
     command = Command("iam policy", "viewer", cluster=None, options={"--secret": tuple(places)})
     return "add a policy to your role that can read it and cannot change it: " + command
 
@@ -265,7 +265,7 @@ class AwsPassword:
         )
 
     def _denial(self, operation: str, why: str) -> IamDenial:
-        """IAM's refusal, with the policy that allows the request; a pending password is read only to change one."""
+        """Return IAM's refusal with the policy that allows the request; only a change reads a pending password."""
         what = f"{self._source.kind}:{operation} denied"
         if operation in _READING and not self._pending:
             return PasswordDenial(what, why, f"{self._source.kind}:{self._name}")
@@ -273,7 +273,7 @@ class AwsPassword:
         return IamDenial(what, why, "add a policy to your role that can read and save this password: " + command)
 
     def _call(self, operation: str, **request: object) -> Any:  # noqa: ANN401 - boto3's answer
-        """AWS's answer; None if what is read does not exist, or what is created does."""
+        """Call AWS and return its answer, or None if what is read does not exist, or what is created does."""
         from botocore import xform_name
         from botocore.exceptions import ClientError
 

@@ -11,7 +11,7 @@ _WEAK_HASHES = {"md5": "MD5", "sha1": "SHA-1"}
 
 
 def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    """Whether the certificate names this issuer and was signed with its key.
+    """Return whether the certificate names this issuer and was signed with its key.
 
     The library's own test refuses what OpenSSL takes: SHA-1, and a name in another string type.
     """
@@ -37,7 +37,7 @@ def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> boo
 
 
 def weak_hash(certificate: x509.Certificate) -> str:
-    """The name of the signature's hash if it is known to be weak; otherwise empty."""
+    """Return the name of the signature's hash if it is known to be weak; otherwise empty."""
     from cryptography.exceptions import UnsupportedAlgorithm
 
     try:

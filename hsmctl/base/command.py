@@ -119,7 +119,7 @@ class Command(Advice):
         """Make the command and its text."""
         options = options or {}
         words = _words(verb, arguments, cluster, options, context)
-        command = super().__new__(cls, " ".join(("hsmctl", verb, *map(_quoted, words))))
+        command = super().__new__(cls, " ".join(("hsmctl", verb, *map(_quote_word, words))))
         command.verb = verb
         command.arguments = arguments
         command.cluster = cluster
@@ -147,7 +147,7 @@ class Command(Advice):
         )
 
     def in_context(self, context: ShellContext) -> Command:
-        """The command for this context, unless it has one. A command about keys stays on the typed token."""
+        """Return the command for this context, unless it has one. A command about keys stays on the typed token."""
         if self.context is not None and self.context.options == context.options:
             return self.changed(context=context)  # which may know the cluster's name by now
         if self.context is not None:
@@ -161,7 +161,7 @@ class Command(Advice):
         return self.changed(context=context)
 
     def _repeat(self, typed: Command, context: ShellContext) -> Command:
-        """The typed command with these changes.
+        """Return the typed command with these changes.
 
         A typed confirmation keeps the arguments that it fits. A command about something else brings its own, which
         only ever replaces a typed one.
@@ -208,7 +208,7 @@ class AwsCommand(Advice):
             options["--region"] = region
         if context and other_account:
             options["--profile"] = context.profiles_by_account.get(other_account, "")
-        command = super().__new__(cls, " ".join(("aws", call, *map(_quoted, _option_words(options)))))
+        command = super().__new__(cls, " ".join(("aws", call, *map(_quote_word, _option_words(options)))))
         command.call = call
         command.region = region
         command.other_account = other_account
@@ -274,7 +274,7 @@ def joined(separator: str, texts: Iterable[str]) -> str:
 
 
 def advice_lines(label: str, text: str) -> list[str]:
-    """Advice behind a label such as `hint: `. What follows a command gets its own line, so that it is not pasted."""
+    """Format advice behind a label such as `hint: `. A command ends its line, so that it can be pasted alone."""
     lines = [label]
     has_command = False
     for part in parts_of(text):
@@ -389,7 +389,7 @@ def _is_known(word: str | None) -> bool:
     return not isinstance(word, Blank)
 
 
-def _quoted(word: str) -> str:
+def _quote_word(word: str) -> str:
     if isinstance(word, Blank):
         return word
     return shell_word(word)

@@ -126,7 +126,7 @@ class SecretCache:
         self._descriptor_lock = threading.Lock()
 
     def of(self, source: Source, prompt: Prompt, ask: Callable[[Prompt], Secret]) -> Secret:
-        """The secret from its source; the prompt names the user, so that two users never share a secret.
+        """Return the secret from its source; the prompt names the user, so that two users never share a secret.
 
         A stored secret is read again after it was refused. The PIN breaker sees to it that the same is not tried twice.
 
@@ -391,7 +391,7 @@ def keyring_password(service: str, user: str) -> Secret | None:
         raise Denied("keyring", str(error), "unlock the keyring") from error
     if not found:
         return None
-    return _checked(found[0], f"keyring {service}/{user}", EXACT_COMMAND)
+    return _validate_secret(found[0], f"keyring {service}/{user}", EXACT_COMMAND)
 
 
 def _is_encrypted(backend: object) -> bool:
@@ -420,17 +420,17 @@ def _from_command(source: Source, seconds: float) -> Secret:
     # `cat FILE` is the documented way to use a file's characters as they are.
     if words[0] == "cat" and not looks_like_json(line):
         return _secret(line, what)
-    return _checked(line, what, EXACT_COMMAND)
+    return _validate_secret(line, what, EXACT_COMMAND)
 
 
 def _from_text(raw: bytes, what: str) -> Secret:
     """The secret in a text file: one line, without a byte-order mark and line ends."""
     source = f"{EXACT_PREFIX}cat {shell_word(what)}"
     exact = f"if it is correct as it is, {_SET_SOURCE} {shell_word(source)}"
-    return _checked(decoded(raw, what).rstrip("\n"), what, exact)
+    return _validate_secret(decoded(raw, what).rstrip("\n"), what, exact)
 
 
-def _checked(value: str, what: str, if_correct: str) -> Secret:
+def _validate_secret(value: str, what: str, if_correct: str) -> Secret:
     """The secret that is stored alone; `if_correct` says how to use an unusual one.
 
     Raises:

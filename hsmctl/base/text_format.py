@@ -105,10 +105,10 @@ def printable(text: str) -> str:
     """The text with control characters and lone surrogates escaped, so that it is always one line."""
     if text.isprintable():
         return text
-    return "".join(map(_escaped, text))
+    return "".join(map(_escape_character, text))
 
 
-def _escaped(char: str) -> str:
+def _escape_character(char: str) -> str:
     if char.isprintable():
         return char
     if ord(char) < 256:

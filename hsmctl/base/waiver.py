@@ -21,31 +21,31 @@ class Waiver:
 
     @property
     def terms(self) -> str:
-        """Why the finding is accepted, and until when."""
+        """Return why the finding is accepted, and until when."""
         return f"{self.reason}, until {self.until:%Y-%m-%d}"
 
     @property
     def unmatched_warning(self) -> str:
-        """What is said if its `about` matches nothing."""
+        """Return what is said if its `about` matches nothing."""
         return f"the waiver of {self.rule} has no effect: {self.about} matches no finding or cluster of this check"
 
     def is_for(self, rule_id: str) -> bool:
-        """Whether it names this rule."""
+        """Return whether it names this rule."""
         return fnmatchcase(rule_id, self.rule)
 
     def covers(self, names: Iterable[str]) -> bool:
-        """Whether it is about something that has one of these names."""
+        """Return whether it is about something that has one of these names."""
         return self.about == "*" or any(fnmatchcase(name, self.about) for name in names if name)
 
 
 def longest_waiver(waivers: Iterable[Waiver], rule_id: str, names: Collection[str]) -> Waiver | None:
-    """Of the waivers that cover a finding, the one that ends last; it may have expired."""
+    """Return the waiver that ends last among those that cover a finding; it may have expired."""
     covering = (waiver for waiver in waivers if waiver.is_for(rule_id) and waiver.covers(names))
     return max(covering, key=lambda waiver: waiver.until, default=None)
 
 
 def unknown_rule_warnings(waivers: Iterable[Waiver], rule_ids: Collection[str]) -> list[str]:
-    """A warning for each waiver that names none of these rules."""
+    """Return a warning for each waiver that names none of these rules."""
     return [
         f"the waiver of {waiver.rule} has no effect: it matches no rule; hsmctl help posture lists the rules"
         for waiver in waivers

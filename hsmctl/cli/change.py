@@ -197,7 +197,7 @@ def settle_settings(session: Session, plan: Plan, *, save: bool) -> tuple[str, .
 
 
 def completed(session: Session, finished: OperationFinished, plan: Plan) -> CompletedChange:
-    """The result of a change, with the command to run next."""
+    """Return the result of a change, with the command to run next."""
     return change_document(finished, plan, session.next_command(session, plan, finished.found))
 
 
@@ -352,7 +352,7 @@ class _Narrator:
 
 
 def _duration_note(elapsed: timedelta, usual: timedelta | None) -> str:
-    """How long a step has been running and usually takes; nothing in its first second."""
+    """Return how long a step has been running and usually takes; nothing in its first second."""
     if elapsed.total_seconds() < 1:
         return ""
     if usual:

@@ -113,7 +113,7 @@ def plan_document(plan: Plan) -> PlanShown:
 
 
 def folded_document(plan: Plan) -> PlanShown:
-    """The document for the text of a plan, in which a request and its wait are one step."""
+    """Return the document for the text of a plan, in which a request and its wait are one step."""
     return plan_document(replace(plan, steps=tuple(row.step for row in plan_rows(plan.steps))))
 
 
@@ -163,7 +163,7 @@ def _precondition(precondition: Precondition) -> PreconditionRow:
 
 
 def plan_lines(plan: PlanShown, names: ClusterNames, *, wide: bool = False) -> Iterator[str]:
-    """The plan as text; `wide` adds how the result of each safety check is known."""
+    """Yield the plan as text; `wide` adds how the result of each safety check is known."""
     yield " ".join(map(names.full, plan.title.split(" ")))
     if plan.cluster_id and plan.cluster_id not in plan.title.split(" "):
         yield f"  in {names.full(plan.cluster_id)}"
@@ -200,7 +200,7 @@ def _dry_run_lines(plan: PlanShown, page: Page) -> Iterator[str]:
 
 
 def plan_view(plan: Plan, runnable: Callable[[PlanShown], PlanShown]) -> View[PlanShown]:
-    """The output of a dry run. Its text folds waits, and sums up many keys; `-o wide` and JSON have every step."""
+    """Return the view of a dry run. Its text folds waits and sums up keys; `-o wide` and JSON have every step."""
 
     def lines(document: PlanShown, page: Page) -> Iterator[str]:
         if page.wide:

@@ -89,7 +89,7 @@ class Output:
         if self.query is not None and self.format not in (Format.JSON, Format.JSONL):
             raise UsageError("--query", f"it does not work with -o {self.format}", "use -o json or -o jsonl")
         if self.query is not None:
-            _compiled(self.query)
+            _compile_query(self.query)
 
     def answer(
         self, view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...], code: int
@@ -114,7 +114,7 @@ class Output:
 
                 self.write(junit_xml(view.name, _verdict(view, document), origin, now))
             case Format.JSON | Format.JSONL if self.query is not None:
-                self._write_matches(_compiled(self.query)(encoded(document)))
+                self._write_matches(_compile_query(self.query)(encoded(document)))
             case Format.JSON:
                 self.write(indented(envelope(view, document, origin, now, warnings)))
             case Format.JSONL:
@@ -352,7 +352,7 @@ def envelope(view: View[T], document: T, origin: Origin, now: datetime, warnings
     }
 
 
-def _compiled(query: str) -> Callable[[object], object]:
+def _compile_query(query: str) -> Callable[[object], object]:
     """A function that runs the JMESPath query; the library is imported only when there is a query."""
     import jmespath
     from jmespath.exceptions import JMESPathError

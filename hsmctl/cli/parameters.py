@@ -73,11 +73,11 @@ class Rare(click.Option):
 
 
 class OrCluster(click.Argument):
-    """An argument that can name a cluster among other things; --cluster gives it too, as typed."""
+    """Declares an argument that can name a cluster among other things; --cluster gives it too, as typed."""
 
 
 class OrClusterId(OrCluster):
-    """The same for a command that knows a cluster only by its id: --cluster takes a name too, and gives the id."""
+    """Declares such an argument for a command that needs the id: --cluster takes a name too, and gives the id."""
 
 
 only_cluster_option = click.option(
@@ -157,7 +157,7 @@ def named_for_help(option: click.Option) -> click.Option:
 
 
 def other_way(parameters: Sequence[click.Parameter]) -> click.Parameter | None:
-    """The second way to give the cluster or the output file: an option for an argument, or an argument for --cluster.
+    """Return the second way to give the cluster or the output file: an option for an argument, or the reverse.
 
     That argument comes last, so commands with optional or repeated arguments have only the option.
     """

@@ -37,7 +37,7 @@ def problem_lines(problems: Iterable[ProblemText]) -> Iterator[str]:
 
 
 def with_next_steps(table_lines: Sequence[str], steps: Sequence[str | None]) -> Iterator[str]:
-    """A table with the next step of each row below it."""
+    """Yield a table with the next step of each row below it."""
     yield from table_lines[:1]
     for line, step in zip(table_lines[1:], steps, strict=True):
         yield line
@@ -46,7 +46,7 @@ def with_next_steps(table_lines: Sequence[str], steps: Sequence[str | None]) -> 
 
 
 def _step_lines(steps: Iterable[Fix]) -> Iterator[str]:
-    """A command has its line to itself, below the sentence about it, and is never wrapped."""
+    """Yield the steps. A command has its line to itself, below the sentence about it, and is never wrapped."""
     said = ""
     for step in filter(None, steps):
         if step.command and step.says not in ("", said):

@@ -91,7 +91,7 @@ class Session:
 
     @cached_property
     def connection(self) -> Connection:
-        """The connection for the chosen context.
+        """Return the connection for the chosen context.
 
         Raises:
             UsageError: the configuration or the options are invalid.
@@ -100,7 +100,7 @@ class Session:
         return self.connected(load(self.flags, self.environ))
 
     def elsewhere(self, context: str) -> Connection:
-        """The connection for another context, for commands that read several contexts.
+        """Return the connection for another context, for commands that read several contexts.
 
         Raises:
             UsageError: there is no such context.
@@ -108,7 +108,7 @@ class Session:
         return self.connected(load(replace(self.flags, context=context, lab=context == "lab"), self.environ))
 
     def locations(self, regions: Iterable[tuple[str, str]]) -> str:
-        """These pairs of context and region, with their accounts; "" is the chosen context."""
+        """Name these pairs of context and region with their accounts; "" is the chosen context."""
         regions_by_context: dict[str, list[str]] = {}
         for context, region in regions:
             regions_by_context.setdefault(context, []).append(region)
@@ -119,25 +119,25 @@ class Session:
         return "; ".join(locations)
 
     def in_region(self, connection: Connection, region: str) -> Connection:
-        """The connection for the same context in another region."""
+        """Return the connection for the same context in another region."""
         context = replace(connection.context, region=region)
         return self.connected(replace(connection.settings, context=context))
 
     @cached_property
     def without_context(self) -> Connection:
-        """The connection without a context, for the clock and for a lab that may not exist."""
+        """Return the connection without a context, for the clock and for a lab that may not exist."""
         return self.connected(folders(self.environ))
 
     @property
     def local_state(self) -> Connection:
-        """The connection without a context, for the state on this machine that the chosen context uses."""
+        """Return the connection without a context, for the state on this machine that the chosen context uses."""
         if settings := self._emulator_settings:
             return self.connected(replace(settings, context=Context()))
         return self.without_context
 
     @property
     def stored(self) -> Connection:
-        """The connection for holds and earlier checks: the context's, or this machine's if it cannot be loaded."""
+        """Return the connection for holds and earlier checks: the context's if it loads, else this machine's."""
         try:
             return self.connection
         except Conflict:  # there is no lab, so it has no shared state either
@@ -148,7 +148,7 @@ class Session:
 
     @property
     def flags(self) -> Flags:
-        """The typed options that choose or change the context."""
+        """Return the typed options that choose or change the context."""
         return Flags(
             context=self._text("context"),
             lab="lab" in self.typed,
@@ -158,14 +158,14 @@ class Session:
         )
 
     def shell_context(self) -> ShellContext:
-        """What a suggested command needs to work in the context of this run."""
+        """Return what a suggested command needs to work in the context of this run."""
         context = self.connection.context if "connection" in vars(self) else Context()
         names = self.cluster_names() if self.out.is_read_at_once else ClusterNames()
         return replace(shell_context_of(context, self.shell_flags), typed=self.typed_command, cluster_names=names)
 
     @property
     def shell_flags(self) -> Flags:
-        """The options that choose this run's context in another shell, which may not have its HSMCTL_CONTEXT."""
+        """Return the options that choose this run's context in another shell, which may not have its HSMCTL_CONTEXT."""
         flags = self.flags
         variable = self.environ.get("HSMCTL_CONTEXT")
         if flags.context or flags.lab or not variable:
@@ -175,7 +175,7 @@ class Session:
         return replace(flags, context=variable)
 
     def cluster_names(self) -> ClusterNames:
-        """The names of the clusters that this run has read; it asks nothing."""
+        """Return the names of the clusters that this run has read; it asks nothing."""
         if "connection" in vars(self) and "account" in vars(self.connection):
             return self.connection.account.names
         return ClusterNames()
@@ -188,14 +188,14 @@ class Session:
 
     @property
     def names_lab(self) -> bool:
-        """Whether this run uses a lab; without a connection, as chosen by options, environment and configuration."""
+        """Return whether this run uses a lab; without a connection, options, environment and settings decide."""
         if "connection" in vars(self):
             return self.connection.context.environment is ContextKind.LAB
         return self.flags.lab or chosen(self.flags, self.environ) == LAB or self._emulator_settings is not None
 
     @cached_property
     def _emulator_settings(self) -> Settings | None:
-        """The settings of the chosen context, if they can be read and have `emulator = true`."""
+        """Return the settings of the chosen context, if they can be read and have `emulator = true`."""
         try:
             settings = load(self.flags, self.environ)
         except HsmctlError:
@@ -247,7 +247,7 @@ class Session:
                     connection.aws.ask_now()
 
     def account(self) -> Account:
-        """The context's account; a command that reads once keeps its answers until it changes something."""
+        """Return the context's account; a command that reads once keeps its answers until it changes something."""
         if self.reads_once:
             self.connection.account.keep_answers()
         return self.connection.account
@@ -289,7 +289,7 @@ class Session:
         return self.out.answer(view, document, origin, self.without_context.clock.now(), warnings, code)
 
     def cluster_id(self, text: str, seconds: float | None = None) -> str:
-        """The id of a cluster given by id or name; only a name needs a request to AWS.
+        """Return the id of a cluster given by id or name; only a name needs a request to AWS.
 
         Raises:
             Conflict: no cluster has this name, or several do.
@@ -305,14 +305,14 @@ class Session:
         return called(text, within(self.account().clusters, "AWS", clock=clock, deadline=deadline)).cluster_id
 
     def trailing_cluster(self, names: Sequence[str], seconds: float | None = None) -> str | None:
-        """The id of the cluster, if the names that a command takes can be read as `NAME CLUSTER`."""
+        """Return the id of the cluster, if the names that a command takes can be read as `NAME CLUSTER`."""
         if len(names) == 2:
             with suppress(HsmctlError):
                 return self.cluster_id(names[1], seconds)
         return None
 
     def place(self, name: str) -> str:
-        """The id of the lab cluster with this name; any other name is returned unchanged."""
+        """Return the id of the lab cluster with this name; any other name is returned unchanged."""
         context = self.connection.context
         if not context.conveniences.hsms_are_tokens:
             return name
@@ -325,7 +325,7 @@ class Session:
         return name
 
     def replicas(self, cluster_id: str | None, names: Sequence[str] = ()) -> tuple[Replica, ...]:
-        """The replicas of the cluster, or the tokens of the context; with `names`, only those.
+        """Return the replicas of the cluster, or the tokens of the context; with `names`, only those.
 
         A name is that of an HSM, a token or a cluster (in a lab all its HSMs), or `NAME=ADDRESS` for any other token.
 
@@ -337,10 +337,10 @@ class Session:
             return connection.token_replicas()
         if not names:
             return connection.replicas(connection.account.only(cluster_id))
-        return self._named(cluster_id, names)
+        return self._find_replicas(cluster_id, names)
 
-    def _named(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
-        """The replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster."""
+    def _find_replicas(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
+        """Return the replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster."""
         connection = self.connection
         plain_names = [self.place(name) for name in names if "=" not in name]
         replicas: list[Replica] = []
@@ -375,7 +375,7 @@ class Session:
         return None
 
     def connected(self, settings: Settings) -> Connection:
-        """The connection for these settings."""
+        """Return the connection for these settings."""
         if self.connect is not None:
             return self.connect(settings, self.ask)
         seconds_left = None
@@ -407,7 +407,7 @@ class Session:
         return code
 
     def _without_terminal(self, prompt: Prompt) -> str:
-        """How to give this secret without a terminal."""
+        """Return how to give this secret without a terminal."""
         if prompt.kind is PromptKind.PASSPHRASE and self.passphrase_option:
             return f"{self.passphrase_option} FILE"
         if prompt.kind is PromptKind.PASSWORD and (key := self._password_keys().get(prompt.owner)):
@@ -417,7 +417,7 @@ class Session:
         return f"{AT_TERMINAL}, or say where it is stored: " + self._place_command(prompt, f"passwords.{prompt.owner}")
 
     def _place_command(self, prompt: Prompt, key: str) -> Command:
-        """The command that sets this key of the context, or that of one cluster where there are several."""
+        """Return the command that sets this key of the context, or that of one cluster where there are several."""
         if not prompt.cluster or key.startswith("tokens."):
             return config_set({key: PASSWORD_SOURCE})
         from hsmctl.password.places import PasswordPlaces
@@ -425,7 +425,7 @@ class Session:
         return self.connection.use(PasswordPlaces).missing_place_command(prompt.cluster, prompt.owner)
 
     def _password_keys(self) -> dict[str, str]:
-        """The setting for the password of each user that the context and its tokens log in as."""
+        """Return the setting for the password of each user that the context and its tokens log in as."""
         if "connection" not in vars(self):
             return {}
         connection = self.connection
@@ -440,7 +440,7 @@ class Session:
 
 
 def shell_context_of(context: Context, flags: Flags) -> ShellContext:
-    """What a suggested command needs to work in the context that these options choose."""
+    """Return what a suggested command needs to work in the context that these options choose."""
     endpoint_url = flags.endpoint_url or ""
     return ShellContext(
         options={
@@ -460,12 +460,12 @@ def shell_context_of(context: Context, flags: Flags) -> ShellContext:
 
 
 def split_names(text: str | None) -> list[str]:
-    """The names in a comma-separated option value."""
+    """Return the names in a comma-separated option value."""
     return [name for name in (text or "").split(",") if name]
 
 
 def _unlisted_token(name: str) -> Replica:
-    """A token given as `NAME=ADDRESS`, which the context does not list; the user of the context logs in to it."""
+    """Return the token for `NAME=ADDRESS`, which the context does not list; the context's user logs in to it."""
     from hsmctl.token.rules.replica import Replica
 
     title, _, address = name.partition("=")
@@ -473,7 +473,7 @@ def _unlisted_token(name: str) -> Replica:
 
 
 def named(replicas: Sequence[Replica], names: Sequence[str]) -> tuple[Replica, ...]:
-    """The replicas of these names, in the order of `replicas`.
+    """Return the replicas of these names, in the order of `replicas`.
 
     Raises:
         Conflict: there is no replica of this name.

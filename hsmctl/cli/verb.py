@@ -208,12 +208,12 @@ class Noun(click.Group):
         """An example of each verb."""
         return [verb.examples[0] for verb in self.verbs]
 
-    def _described(self, ctx: click.Context) -> list[Verb | Noun]:
+    def _verbs_in_help(self, ctx: click.Context) -> list[Verb | Noun]:
         return [verb for verb in self.verbs if shows_everything(ctx) or not verb.rare]
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the verbs with their aliases and the whole first sentence of their help texts."""
-        described = self._described(ctx)
+        described = self._verbs_in_help(ctx)
         with formatter.section("Commands"):
             formatter.write_dl(
                 [
@@ -225,7 +225,7 @@ class Noun(click.Group):
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write an example of each verb that is described."""
-        write_examples(formatter, [verb.examples[0] for verb in self._described(ctx)])
+        write_examples(formatter, [verb.examples[0] for verb in self._verbs_in_help(ctx)])
 
 
 class Shared(click.Option):
@@ -291,7 +291,9 @@ def verb(
         if "--timeout" not in own_names:
             usual_limit = getattr(function, "usual_limit", limit)
         if usual_limit:
-            command.params.append(_shared("--timeout", type=Seconds(), says=f"Time limit. Default: {usual_limit}."))
+            command.params.append(
+                _shared_option("--timeout", type=Seconds(), says=f"Time limit. Default: {usual_limit}.")
+            )
         command.params.append(HELP_ALL)
         command.examples = examples
         command.aliases = aliases
@@ -383,7 +385,7 @@ def _keep(ctx: click.Context, param: click.Parameter, value: object) -> None:
         ctx.ensure_object(Session).typed[name] = value
 
 
-def _shared(*names: str, says: str, rare: bool = True, **more: Any) -> Shared:  # noqa: ANN401 - click's own options
+def _shared_option(*names: str, says: str, rare: bool = True, **more: Any) -> Shared:  # noqa: ANN401 - click's own options
     option_class = _RareShared if rare else Shared
     return option_class(names, help=says, expose_value=False, callback=_keep, **more)
 
@@ -401,7 +403,9 @@ def _output(formats: Sequence[Format], *, checks: bool) -> Shared:
     """The option for the format; help lists those that the command has, and `Output.check` refuses the others."""
     listed_formats = ", ".join(output_format for output_format in formats if checks or output_format not in VERDICTS)
     kind = click.Choice(list(map(str, formats)))
-    return _shared("-o", "--output", metavar="FORMAT", type=kind, says=f"Output format: {listed_formats}.", rare=False)
+    return _shared_option(
+        "-o", "--output", metavar="FORMAT", type=kind, says=f"Output format: {listed_formats}.", rare=False
+    )
 
 
 HELP_ALL = Shared(
@@ -415,8 +419,8 @@ HELP_ALL = Shared(
 _OUTPUT = _output(USUAL, checks=True)
 SHARED = (
     _OUTPUT,
-    _shared("--query", metavar="JMESPATH", says="Print only the matching part of the data, as JSON."),
-    _shared(
+    _shared_option("--query", metavar="JMESPATH", says="Print only the matching part of the data, as JSON."),
+    _shared_option(
         "-c",
         "--context",
         metavar="NAME",
@@ -424,12 +428,12 @@ SHARED = (
         says="Context to use (see hsmctl config).",
         rare=False,
     ),
-    _shared("--lab", is_flag=True, says="Use the lab; same as --context lab.", rare=False),
-    _shared("--profile", metavar="NAME", says="AWS profile, as in the AWS CLI."),
-    _shared("--region", metavar="NAME", says="AWS region, as in the AWS CLI."),
-    _shared("--endpoint-url", metavar="URL", says="URL of the AWS API, as in the AWS CLI."),
-    _shared("-v", "--verbose", count=True, says="Log more to standard error; repeat for debug messages."),
-    _shared("--no-color", is_flag=True, says="Do not use colours; same as NO_COLOR."),
+    _shared_option("--lab", is_flag=True, says="Use the lab; same as --context lab.", rare=False),
+    _shared_option("--profile", metavar="NAME", says="AWS profile, as in the AWS CLI."),
+    _shared_option("--region", metavar="NAME", says="AWS region, as in the AWS CLI."),
+    _shared_option("--endpoint-url", metavar="URL", says="URL of the AWS API, as in the AWS CLI."),
+    _shared_option("-v", "--verbose", count=True, says="Log more to standard error; repeat for debug messages."),
+    _shared_option("--no-color", is_flag=True, says="Do not use colours; same as NO_COLOR."),
 )
 """The options of every command."""
 

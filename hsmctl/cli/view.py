@@ -54,7 +54,7 @@ class Check:
     cases: Sequence[Case] = ()
 
     def as_passed(self) -> Check:
-        """The same check with the level OK throughout, for a result whose findings the operator has accepted."""
+        """Return the same check with the level OK throughout, for a result whose findings the operator has accepted."""
         return replace(self, level=Level.OK, cases=[replace(case, level=Level.OK) for case in self.cases])
 
 

@@ -60,7 +60,7 @@ def set_values(session: Session, words: tuple[str, ...], like: str, *, add: bool
     A password is given by its place: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER,
     'command:PROGRAM ARGS', fd:N or prompt.
     """
-    typed = _pairs(words)
+    typed = _parse_pairs(words)
     sections = _SectionNames(session, typed)
     with _editing(session, typed, may_create=True, create=create) as (file, context):
         settings = {sections.key_in_force(_own_key(key, context)): value for key, value in typed.items()}
@@ -91,7 +91,7 @@ def unset(session: Session, keys: tuple[str, ...]) -> int:
 def _editing(
     session: Session, keys: Collection[str], *, may_create: bool = False, create: bool = False
 ) -> Iterator[tuple[ConfigFile, str]]:
-    """The file and the name of the chosen context, which is not loaded, so that a wrong setting can be corrected."""
+    """Choose the file and the context to edit without loading it, so that a wrong setting can be corrected."""
     from hsmctl.base.settings.editor import context_name_for, editing
 
     needs_context = any(parse_key(key).parts[0] != UI for key in keys)
@@ -125,7 +125,7 @@ class _SectionNames:
     """Leads from a cluster's name to its section by id, which hides one by name. Only AWS knows the name of an id."""
 
     def __init__(self, session: Session, keys: Iterable[str]) -> None:
-        """AWS is asked before the file is locked, and only if a key has a name and the context a section by id."""
+        """Read the clusters before the file is locked, if a key has a name and the context a section by id."""
         self.warnings: list[str] = []
         self._section_ids: list[str] = []
         self._clusters: Sequence[Cluster] = ()
@@ -149,7 +149,7 @@ class _SectionNames:
             ]
 
     def key_in_force(self, key: str) -> str:
-        """The key in the section that applies to the cluster which it names.
+        """Return the key in the section that applies to the cluster which it names.
 
         Raises:
             UsageError: several clusters have that name, and each has a section by id.
@@ -164,15 +164,15 @@ class _SectionNames:
 
 
 def _cluster_name(key: str) -> str:
-    """The NAME of a key `cluster.NAME.…`; empty for an id and for any other key."""
+    """Return the NAME of a key `cluster.NAME.…`; empty for an id and for any other key."""
     match parse_key(key).parts:
         case ("cluster", str(name), *_) if not name.startswith(ID_PREFIX):
             return name
     return ""
 
 
-def _pairs(words: Sequence[str]) -> dict[str, str]:
-    """The values by key, from KEY VALUE or KEY=VALUE. An odd word is not repeated: it may be part of a password."""
+def _parse_pairs(words: Sequence[str]) -> dict[str, str]:
+    """Parse KEY VALUE or KEY=VALUE. An error does not repeat an odd word, which may be part of a password."""
     pairs = {}
     rest = list(words)
     while rest:
@@ -185,7 +185,7 @@ def _pairs(words: Sequence[str]) -> dict[str, str]:
 
 
 def _own_key(key: str, context: str) -> str:
-    """A key may be typed as `config check` prints it."""
+    """Strip the context from a key, so that it may be typed as `config check` prints it."""
     return key.removeprefix(f"context.{context}.")
 
 

@@ -96,7 +96,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     local = tuple(_looked_at(session))
     MFA_CODES.raise_if_interrupted()
     wanted = _is_real(session, local) or cluster is not None if assumptions is None else assumptions
-    chosen, tested = _tested(session, cluster) if wanted else (None, {})
+    chosen, tested = _test_assumptions(session, cluster) if wanted else (None, {})
     findings = (*local, *(_row(name, each) for name, each in tested.items()))
     if out is not None:
         write_output(out, _REPORT, _report(session, local, chosen, tested))
@@ -114,7 +114,7 @@ def _is_real(session: Session, local: Iterable[CheckResult]) -> bool:
     return bool(context.name) and context.kind is ContextKind.AWS
 
 
-def _tested(session: Session, name: str | None) -> tuple[Cluster | None, Mapping[str, Tested]]:
+def _test_assumptions(session: Session, name: str | None) -> tuple[Cluster | None, Mapping[str, Tested]]:
     """The cluster that was chosen, and the result for each assumption."""
     from hsmctl.app.assumptions import Assumptions, Tested
 
@@ -167,13 +167,13 @@ def _looked_at(session: Session) -> Iterator[CheckResult]:
     yield _softhsm(session.environ)
     if _has_lab():
         yield _lab_extra()
-    yield _guarded("configuration", lambda: _configuration(config_path(session.environ)))
+    yield _run_check("configuration", lambda: _configuration(config_path(session.environ)))
     yield from _state(session)
-    context = _guarded("context", lambda: _context(session))
+    context = _run_check("context", lambda: _context(session))
     yield context
     if context.level is FindingLevel.OK:
         yield from _secrets(session)
-    yield _guarded("lab", lambda: _lab(session))
+    yield _run_check("lab", lambda: _lab(session))
 
 
 def _has_lab() -> bool:
@@ -181,7 +181,7 @@ def _has_lab() -> bool:
     return sys.platform == "linux"
 
 
-def _guarded(what: str, look: Callable[[], CheckResult]) -> CheckResult:
+def _run_check(what: str, look: Callable[[], CheckResult]) -> CheckResult:
     """The result of the check, or the error that it raised."""
     try:
         return look()
@@ -204,14 +204,14 @@ def _softhsm(environ: Mapping[str, str]) -> CheckResult:
 
 def _lab_extra() -> CheckResult:
     """Whether the packages of the extra `lab` are installed, as the metadata of hsmctl lists them."""
-    missing = [name for name in (re.split(r"[^\w.-]", each)[0] for each in packages("lab")) if not _installed(name)]
+    missing = [name for name in (re.split(r"[^\w.-]", each)[0] for each in packages("lab")) if not _is_installed(name)]
     if missing:
         says = f"{', '.join(missing)} not installed; only the lab needs it"
         return CheckResult(level=FindingLevel.WARN, what="extra lab", says=says, next_step=install_command("lab"))
     return CheckResult(level=FindingLevel.OK, what="extra lab", says="installed")
 
 
-def _installed(name: str) -> bool:
+def _is_installed(name: str) -> bool:
     from importlib import metadata
 
     try:
@@ -300,7 +300,7 @@ def _context(session: Session) -> CheckResult:
 
 
 def _secrets(session: Session) -> Iterator[CheckResult]:
-    """The stored passwords. Those of a cluster that is not activated are yet to be written."""
+    """Check the stored passwords. Those of a cluster that is not activated are yet to be written."""
     from hsmctl.aws.errors import IamDenial
     from hsmctl.password.stored_secrets import StoredSecrets
 
@@ -326,7 +326,7 @@ def _secrets(session: Session) -> Iterator[CheckResult]:
 
 
 def _shared_places(session: Session, clusters: Sequence[Cluster]) -> Iterator[CheckResult]:
-    """A warning for each place of a password that serves clusters which are not copies of each other."""
+    """Yield a warning for each place of a password that serves clusters which are not copies of each other."""
     from hsmctl.password.places import PasswordPlaces
 
     for shared in session.connection.use(PasswordPlaces).shared_by_unrelated(clusters):

@@ -96,7 +96,7 @@ def show_operation(session: Session, operation: str) -> int:
     """Show the steps of an operation; the first or last characters of its id are enough."""
     operations = session.connection.operations
     found = operations.find(operation)
-    shown = _shown(found, operations.holder(found), operations.running_elsewhere(found))
+    shown = _operation_document(found, operations.holder(found), operations.running_elsewhere(found))
     if found.state is OperationState.ABANDONED:
         shown = replace(shown, left_behind=leaves_behind(session.connection, found, ask_aws=False))
     return session.show(SHOW, shown, region=found.plan.region)
@@ -116,7 +116,7 @@ def resume(session: Session, operation: str, options: ChangeOptions) -> int:
     found = playbook.resumable(found)
     if options.dry_run:
         return session.show(PLAN, plan_document(found.plan), region=found.plan.region)
-    for line in _step_lines(session.out.runnable(_shown(found, None))):
+    for line in _step_lines(session.out.runnable(_operation_document(found, None))):
         session.out.say(line)
     if found.destructive:
         why = confirmation_reason(record.step for record in found.left)
@@ -141,7 +141,7 @@ def abandon(session: Session, operation: str, reason: str, break_glass: str, *, 
     operations = session.connection.operations
     name = operations.find(operation).operation_id
     found = operations.open_one(name) if dry_run else operations.abandon(name, reason)
-    shown = _shown(found, operations.holder(found), operations.running_elsewhere(found))
+    shown = _operation_document(found, operations.holder(found), operations.running_elsewhere(found))
     session.out.risk = risk_after(found)
     left = leaves_behind(connection, found, ask_aws=True)
     return session.show(SHOW, replace(shown, left_behind=left), region=found.plan.region)
@@ -175,7 +175,7 @@ def _row(operation: Operation, pid: int | None, elsewhere: str) -> OperationRow:
     )
 
 
-def _shown(operation: Operation, pid: int | None, elsewhere: str = "") -> OperationShown:
+def _operation_document(operation: Operation, pid: int | None, elsewhere: str = "") -> OperationShown:
     return OperationShown(
         operation=_row(operation, pid, elsewhere),
         region=operation.plan.region,

@@ -81,7 +81,7 @@ class AccountSetup:
         return connection
 
     def _first_connection(self, name: str) -> Connection:
-        """A connection whose credentials work: that of the context that is meant, or one for a profile."""
+        """Return a connection whose credentials work: that of the context that is meant, or one for a profile."""
         if existing := self._existing(name):
             return self._sign_in(existing)
         usual = self._environ.get("AWS_PROFILE", "")
@@ -164,7 +164,7 @@ class AccountSetup:
         return connection
 
     def _in_region_with_clusters(self, connection: Connection) -> Connection:
-        """The same connection if its region has a cluster, else one in the region that has some.
+        """Return the same connection if its region has a cluster, else one in the region that has some.
 
         Raises:
             HsmctlError: no region could be read, or none was chosen.
@@ -197,7 +197,7 @@ class AccountSetup:
         return next(name for name in names if name not in self._contexts)
 
     def _chosen_clusters(self, connection: Connection) -> Sequence[str]:
-        """The new value of `clusters`; empty if it stays. A context without it has all, also those made later."""
+        """Return the new value of `clusters`; empty if it stays. A context without it has all, also later ones."""
         conversation = self._conversation
         is_new = connection.context.name not in self._contexts
         try:

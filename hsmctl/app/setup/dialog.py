@@ -39,7 +39,7 @@ class Question:
 
     @property
     def introduction(self) -> list[str]:
-        """The lines above the prompt."""
+        """Return the lines above the prompt."""
         listed = list(self.choices.items())[:MOST_LISTED]
         width = max((len(value) for value, _ in listed), default=0)
         lines = [self.about] if self.about else []
@@ -49,7 +49,7 @@ class Question:
         return lines
 
     def answer(self, typed: str) -> str:
-        """What the typed text means; empty if the question is skipped or denied. Commas separate several answers."""
+        """Parse the typed text; commas separate answers. Return nothing if the question is skipped or denied."""
         typed = typed.strip() or self.default
         if self.is_yes_or_no:
             return YES if typed.lower() in ("y", YES) else ""

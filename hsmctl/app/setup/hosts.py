@@ -79,7 +79,7 @@ class HostSetup:
         candidates = {cluster.cluster_id: self._candidates(cluster, aliases) for cluster in self._clusters}
         every_candidate = list(dict.fromkeys(chain.from_iterable(candidates.values())))
         for text in answers.hosts:
-            chosen = self._possible_logins(every_candidate) if text == ALL else [_chosen(text, every_candidate)]
+            chosen = self._possible_logins(every_candidate) if text == ALL else [_parse_host(text, every_candidate)]
             for candidate in chosen:
                 admitting = [cluster for cluster in self._clusters if candidate in candidates[cluster.cluster_id]]
                 self._add(replace(candidate, destination=candidate.destination or candidate.address), admitting)
@@ -89,21 +89,21 @@ class HostSetup:
         for cluster in self._clusters:
             self._finish(cluster)
         for text in answers.recorded_hosts:
-            if text != ALL and not _chosen(text, every_candidate).source:
+            if text != ALL and not _parse_host(text, every_candidate).source:
                 self._conversation.fail(_not_admitted(text))
         for cluster in self._clusters:
             self._offer_to_record(cluster, candidates[cluster.cluster_id])
 
     def speaker(self, cluster: Cluster) -> str:
-        """The host that is connected to the cluster; empty if there is none."""
+        """Return the host that is connected to the cluster; empty if there is none."""
         return self._speakers.get(cluster.cluster_id, "")
 
     def is_new(self, cluster: Cluster) -> bool:
-        """Whether the context's hosts served only other clusters, to which its shared settings then belong."""
+        """Return whether the context's hosts served only other clusters, to which its shared settings then belong."""
         return bool(self._known_ids) and cluster.cluster_id not in self._known_ids
 
     def _candidates(self, cluster: Cluster, aliases: SshAliases) -> list[_Candidate]:
-        """The hosts that may reach a cluster, those that ssh knows first."""
+        """Return the hosts that may reach a cluster, those that ssh knows first."""
         try:
             admitted, unread = self._connection.use(AdmittedHosts).find(cluster)
         except HsmctlError as error:
@@ -138,7 +138,7 @@ class HostSetup:
         return candidate
 
     def _possible_logins(self, candidates: Sequence[_Candidate]) -> list[_Candidate]:
-        """Those of the hosts that have no login yet, and can get one."""
+        """Return the hosts that have no login yet and can get one."""
         logins = self._connection.consoles.names()
         return [candidate for candidate in candidates if candidate.name not in logins and not candidate.login_obstacle]
 
@@ -159,7 +159,7 @@ class HostSetup:
             about = f"Users and keys are read through a host with cloudhsm-cli. None was found for {title(cluster)}."
             question = Question(text=f"SSH name of such a host, or {LOCAL}", about=about, several=True)
         while answer := self._conversation.ask(question):
-            are_found = [self._add_typed(_chosen(text, admitted), cluster) for text in answer.split(",") if text]
+            are_found = [self._add_typed(_parse_host(text, admitted), cluster) for text in answer.split(",") if text]
             if all(are_found) and self.speaker(cluster):
                 return
             question = replace(question, default="")
@@ -167,16 +167,16 @@ class HostSetup:
     def _offer_to_record(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> None:
         """Offer to make the remaining instances clients without a login, so that their network paths are checked."""
         conversation = self._conversation
-        others = self._unrecorded(cluster, admitted)
+        others = self._unregistered_instances(cluster, admitted)
         if not others:
             return
 
         def record(answer: str) -> None:
             names = answer.split(",")
             for name in names:
-                if not _chosen(name, admitted).source:
+                if not _parse_host(name, admitted).source:
                     raise _not_admitted(name)
-            sources = {_chosen(name, admitted).source for name in names}
+            sources = {_parse_host(name, admitted).source for name in names}
             if chosen := [candidate for candidate in others if candidate.source in sources]:
                 self._record(chosen, [cluster])
                 says = f"Recorded {some([candidate.name for candidate in chosen])} without a login"
@@ -192,15 +192,15 @@ class HostSetup:
         given = conversation.answers.recorded_hosts
         if not given:
             conversation.insist(question, record)
-        elif names_here := [text for text in given if text == ALL or _chosen(text, others).source]:
+        elif names_here := [text for text in given if text == ALL or _parse_host(text, others).source]:
             record(question.answer(",".join(names_here)))
-        left_out = [candidate.name for candidate in self._unrecorded(cluster, others)]
+        left_out = [candidate.name for candidate in self._unregistered_instances(cluster, others)]
         if left_out and not conversation.dialog.can_ask:
             says = f"Not recorded, so their network paths to {title(cluster)} are not checked: {some(left_out)}"
             self._tell(Mark.UNPROVEN, says, self._again({"--record-host": ALL}))
 
-    def _unrecorded(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> list[_Candidate]:
-        """The instances that are no clients of the cluster; of one with a login it is known which cluster it serves."""
+    def _unregistered_instances(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> list[_Candidate]:
+        """Return the instances that are no clients of the cluster, but none with a login: its cluster is known."""
         logins = self._connection.consoles.names()
         own_names = {entry.name for entry in self._connection.context_of(cluster).clients}
         known = [entry for entry in self._draft.context.clients if entry.name in own_names or entry.name in logins]
@@ -219,7 +219,7 @@ class HostSetup:
         self._assign(list(new_sources), clusters)
 
     def _add_typed(self, candidate: _Candidate, cluster: Cluster) -> bool:
-        """Returns False for a name that neither AWS nor ssh knows; nothing is kept of it, because it may be a typo."""
+        """Add a typed host. Return False and keep nothing if neither AWS nor ssh knows it: it may be a typo."""
         if candidate.source or candidate.name in self._connection.consoles.names():
             self._add(candidate, [cluster])
             return True
@@ -265,7 +265,7 @@ class HostSetup:
         self._draft.save(settings)
 
     def _installation(self, name: str) -> dict[str, str]:
-        """The paths of the host's client, unless they are the usual ones."""
+        """Return the paths of the host's client, unless they are the usual ones."""
         answers = self._conversation.answers
         cli, folder = self._connection.clients.locate(name)
         if not cli:
@@ -393,8 +393,8 @@ def _not_admitted(name: str) -> UsageError:
     return UsageError(name, "it is not among the instances that may reach the HSMs", fix)
 
 
-def _chosen(text: str, candidates: Iterable[_Candidate]) -> _Candidate:
-    """The host that `HOST` or `HOST=SSH-NAME` means; one that AWS did not show is named after its SSH name."""
+def _parse_host(text: str, candidates: Iterable[_Candidate]) -> _Candidate:
+    """Return the host that `HOST` or `HOST=SSH-NAME` means; one unknown to AWS is named after its SSH name."""
     word, _, destination = text.partition("=")
     parts = _DESTINATION.fullmatch(word)
     name = parts[2] if parts else word

@@ -18,14 +18,14 @@ _SECONDS = 20.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegionSearch:
-    """The regions that have clusters, and those that could not be read; the profile's own comes first."""
+    """Holds the regions that have clusters, and those that could not be read; the profile's own comes first."""
 
     clusters: Mapping[str, Sequence[Cluster]]
     errors: Mapping[str, HsmctlError]
 
     @property
     def unread(self) -> str:
-        """The regions in which clusters may have been missed, with the reasons; empty if there are none."""
+        """Return the regions in which clusters may have been missed, with the reasons; empty if there are none."""
         regions_by_reason: dict[str, list[str]] = {}
         for region, error in self.errors.items():
             if not _may_be_disabled(error):

@@ -32,7 +32,7 @@ class UserSetup:
     """Asks for the passwords that the context lacks. None is tried without the operator's consent."""
 
     def __init__(self, conversation: Conversation, draft: Draft, cluster: Cluster, *, is_new: bool) -> None:
-        """A cluster that `is_new` in its context has inherited the passwords of other clusters."""
+        """Prepare the questions; a cluster that `is_new` in its context has inherited other clusters' passwords."""
         self._conversation = conversation
         self._draft = draft
         self._connection = draft.connection
@@ -46,7 +46,7 @@ class UserSetup:
         """The keys of `Answers.password_sources` that name a user of this cluster."""
 
     def run(self, host: str) -> list[str]:
-        """Returns the users that a check may log in as.
+        """Ask about the cluster's users, and return those that a check may log in as.
 
         Raises:
             HsmctlError: the users cannot be listed.
@@ -99,7 +99,7 @@ class UserSetup:
         return ""
 
     def _is_known(self, name: str) -> bool:
-        """Whether the context says how this user of this cluster logs in."""
+        """Return whether the context says how this user of this cluster logs in."""
         cluster_id = self._cluster.cluster_id
         if self._inherits_password(name):
             return False
@@ -107,7 +107,7 @@ class UserSetup:
         return is_named or is_stored(self._connection.checking_source(cluster_id, name))
 
     def _inherits_password(self, name: str) -> bool:
-        """Whether the user would get the password of a namesake in another cluster."""
+        """Return whether the user would get the password of a namesake in another cluster."""
         context = self._draft.context
         shared = sources_by_user(context.user, context).get(name)
         in_force = self._connection.checking_source(self._cluster.cluster_id, name)
@@ -154,7 +154,7 @@ class UserSetup:
         return {user.lower() for user in self._own_settings().count_only_users}
 
     def _own_settings(self) -> Context | ClusterEntry:
-        """What is saved where this cluster's answers go: in its section, or in the context."""
+        """Return what is saved where this cluster's answers go: in its section, or in the context."""
         return self._places.table(self._draft.section(self._cluster))
 
     def _test_and_save(self, console: CliConsole, name: str, source: str) -> None:
@@ -190,7 +190,7 @@ class UserSetup:
         return logins
 
     def _settings(self, name: str, source: str) -> dict[str, str]:
-        """The first user becomes the one for key commands. A check asks for a password only of a user that is named."""
+        """Return a user's settings. The first user serves key commands; a check prompts only for a named user."""
         context = self._connection.context_of(self._cluster)
         has_user = any(user.name == context.user.lower() for user in self._users)
         if not context.user or (self._is_new and not has_user):

@@ -105,7 +105,7 @@ class Context:
 
     @property
     def conveniences(self) -> Conveniences:
-        """Those of the lab for its own context; an ordinary context has none, whatever its endpoint is."""
+        """Return the lab's conveniences for its own context; an ordinary one has none, whatever its endpoint is."""
         if self.kind is ContextKind.AWS:
             return ORDINARY
         conveniences = OF_THE_LAB

@@ -89,16 +89,17 @@ def filled(context: Context, word: str) -> Context:
     customer_ca = context.customer_ca and Path(str(context.customer_ca).replace(PLACEHOLDER, word))
     return replace(
         context,
-        password=context.password and _filled(context.password, word),
-        passwords={user: _filled(source, word) for user, source in context.passwords.items()},
+        password=context.password and _fill_placeholder(context.password, word),
+        passwords={user: _fill_placeholder(source, word) for user, source in context.passwords.items()},
         customer_ca=customer_ca,
         tokens=tuple(
-            replace(token, password=token.password and _filled(token.password, word)) for token in context.tokens
+            replace(token, password=token.password and _fill_placeholder(token.password, word))
+            for token in context.tokens
         ),
     )
 
 
-def _filled(source: Source, word: str) -> Source:
+def _fill_placeholder(source: Source, word: str) -> Source:
     return replace(source, where=tuple(part.replace(PLACEHOLDER, word) for part in source.where))
 
 
@@ -120,7 +121,7 @@ def unassigned_clients(context: Context) -> tuple[ClientEntry, ...]:
 
 
 def _with_table(context: Context, entry: ClusterEntry) -> Context:
-    """The context with the settings of one table in the place of its own, and without tables."""
+    """Return the context with the settings of one table in the place of its own, and without tables."""
     user = entry.user or context.user
     passwords = dict(context.passwords)
     password = context.password

@@ -79,7 +79,7 @@ class ConfigFile:
         return contexts_in(decoded(self.text.encode(), str(self.path)), self.path)
 
     def has(self, context: str, name: str) -> bool:
-        """Whether the file has this setting or section."""
+        """Return whether the file has this setting or section."""
         return self._value(self._path_of(context, parse_key(name))) is not None
 
     def password_places(self, context: str) -> dict[str, str]:
@@ -314,7 +314,7 @@ def editing(path: Path, environ: Mapping[str, str] = os.environ) -> Iterator[Con
     target = Path(os.path.realpath(path))
     if path.exists() and not path.is_file():
         raise Conflict(str(path), "it is not a file that can be changed", "set HSMCTL_CONFIG to the file itself")
-    with _locked(path, target.parent):
+    with _lock_folder(path, target.parent):
         data = _content(path, target)
         toml_document(decoded(data, str(path)), str(path))
         mark, encoding = encoding_of(data)
@@ -392,7 +392,7 @@ def _without_empty(value: object) -> object:
 
 
 @contextmanager
-def _locked(path: Path, folder: Path) -> Iterator[None]:
+def _lock_folder(path: Path, folder: Path) -> Iterator[None]:
     """The folder is locked, because the file is replaced by a new one."""
     with explained(path, "written"):
         descriptor = os.open(private_folder(folder), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -68,7 +68,7 @@ def set_client(name: str, /, **values: str) -> Command:
 
 
 def add_waiver(rule_id: str, about: str) -> Command:
-    """The command that accepts a finding of an audit."""
+    """Return the command that accepts a finding of an audit."""
     return config_set(
         settings_of(f"waivers.{rule_id}", about=about, reason=_EXAMPLES[Kind.TEXT], until=_EXAMPLES[Kind.DATE])
     )
@@ -89,7 +89,7 @@ class ClusterSection:
     """The section that it starts as a copy of, if it is new."""
 
     def settings(self, values: Mapping[str, str]) -> dict[str, str]:
-        """These settings of the cluster under their dotted keys."""
+        """Return these settings of the cluster under their dotted keys."""
         return settings_of(f"cluster.{self.name}", **values)
 
     def command(self, values: Mapping[str, str], *, add: bool = False) -> Command:

@@ -176,7 +176,7 @@ def _key_among(text: str, keys: Keys) -> Key:
     if text in keys:
         return Key((head,), kind)
     if kind in MAP_VALUES and rest:
-        return Key((head, _unquoted(rest)), MAP_VALUES[kind])
+        return Key((head, _unquote_name(rest)), MAP_VALUES[kind])
     if kind in MEMBER_KEYS and rest:
         return _member_key(rest, MEMBER_KEYS[kind]).below(head)
     return Key((text,), Kind.UNKNOWN, tuple(keys))
@@ -186,11 +186,11 @@ def _member_key(text: str, keys: Keys) -> Key:
     for dot in re.finditer(r"(?<=.)\.", text):
         key = _key_among(text[dot.end() :], keys)
         if key.kind is not Kind.UNKNOWN:
-            return key.below(_unquoted(text[: dot.start()]))
-    return Key((_unquoted(text),), Kind.MEMBER, tuple(keys))
+            return key.below(_unquote_name(text[: dot.start()]))
+    return Key((_unquote_name(text),), Kind.MEMBER, tuple(keys))
 
 
-def _unquoted(name: str) -> str:
+def _unquote_name(name: str) -> str:
     """A name may be typed as TOML writes it."""
     if len(name) > 2 and name[0] == name[-1] == '"':
         return name[1:-1]

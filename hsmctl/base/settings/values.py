@@ -83,12 +83,12 @@ def table(raw: object, what: str, _: Path) -> dict[str, object]:
 
 
 def _key_name(what: str) -> str:
-    """The full name of a key without the file before it."""
+    """Return the full name of a key without the file before it."""
     return re.split(r": (?=context\b|ui\b)", what, maxsplit=1)[-1]
 
 
 def _example(what: str) -> str:
-    """How to correct the key of this full name, such as `FILE: context.prod.clients[0].port`."""
+    """Return how to correct the key of this full name, such as `FILE: context.prod.clients[0].port`."""
     name = _key_name(what)
     if not re.search(r"\.(clients|tokens|waivers)\[\d+\]$", name) or ".cluster." in name:
         name = re.sub(r"\[\d+\]$", "", name)  # a list of values is set as a whole
@@ -176,7 +176,7 @@ def _waivers(raw: object, what: str, path: Path) -> tuple[Waiver, ...]:
 
 
 def _entries(raw: object, what: str, path: Path, keys: Keys) -> list[dict[str, Any]]:
-    """The tables of a list; two tables cannot have the same name."""
+    """Return the tables of a list; two tables cannot have the same name."""
     if isinstance(raw, dict):
         fix = f"write its heading with two brackets, as in [[{_key_name(what)}]], or run: " + _example(what)
         raise UsageError(what, "not a list", fix)

@@ -68,7 +68,7 @@ class SqliteHistory:
 
     def record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
         """Record a check and the keys that it found. A check without replicas did not list the keys."""
-        with self._opened() as database:
+        with self._transaction() as database:
             compared = "SELECT 1 FROM checks JOIN replicas ON check_id = id WHERE scope = ? LIMIT 1"
             known = check.replicas and database.execute(compared, (check.scope,)).fetchone()
             _insert(database, check)
@@ -112,7 +112,7 @@ class SqliteHistory:
 
     def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
         """Change them in one transaction."""
-        with self._opened() as database:
+        with self._transaction() as database:
             database.execute(_OBSERVATIONS)
             memory = change(_memory(database, cluster_id))
             database.execute("INSERT OR REPLACE INTO observations VALUES (?, ?)", (cluster_id, pack_memory(memory)))
@@ -125,7 +125,7 @@ class SqliteHistory:
             return {_identity(*row[:3]): datetime.fromisoformat(row[3]) for row in rows}
 
     @contextmanager
-    def _opened(self) -> Iterator[sqlite3.Connection]:
+    def _transaction(self) -> Iterator[sqlite3.Connection]:
         """Open the database in one transaction, upgraded to this version."""
         with self._turn, self._errors_translated():
             # Closing a descriptor of an existing file would release the locks that other threads have on it.

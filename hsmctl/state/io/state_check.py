@@ -48,7 +48,7 @@ class StateProblem:
 
 
 def state_problems(folder: Path, clock: Clock, read: Callable[[Path], object]) -> Iterator[StateProblem]:
-    """Every problem of a state folder; `read` reads a file as commands do, and raises their error."""
+    """Yield every problem of a state folder; `read` reads a file as commands do, and raises their error."""
     nearest = next(path for path in (folder, *folder.parents) if os.path.lexists(path))
     if nearest != folder or not folder.is_dir():
         yield from _write_failure(folder, nearest)
@@ -138,20 +138,20 @@ def _content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProble
     """Whether the content can be read, and by this version."""
     try:
         if not path.stat().st_size:
-            yield _damaged(path, "is empty")
+            yield _damage_problem(path, "is empty")
         elif path.suffix in _VERSIONS and (version := _VERSIONS[path.suffix](path)) != _VERSION:
             yield StateProblem(says=f"{path} has format {version}", next_step="update hsmctl")
         else:
             read(path)
     except HsmctlError as error:
-        yield _damaged(path, f"is damaged: {error.why.removeprefix('the file is damaged: ')}")
+        yield _damage_problem(path, f"is damaged: {error.why.removeprefix('the file is damaged: ')}")
     except (OSError, sqlite3.Error) as error:
-        yield _damaged(path, f"is damaged: {reason(error)}")
+        yield _damage_problem(path, f"is damaged: {reason(error)}")
     except (ValueError, KeyError, TypeError, RecursionError) as error:
-        yield _damaged(path, f"is damaged: {reading_fault(error)}")
+        yield _damage_problem(path, f"is damaged: {reading_fault(error)}")
 
 
-def _damaged(path: Path, says: str) -> StateProblem:
+def _damage_problem(path: Path, says: str) -> StateProblem:
     # Without the file its cluster is not on hold any more.
     first = Command("sync check", cluster=SAME_CLUSTER) + "; if the HSMs agree: " if path.parent.name == "holds" else ""
     return StateProblem(says=f"{path} {says}", next_step=first + f"mv {quote(str(path))} {quote(f'{path}.damaged')}")

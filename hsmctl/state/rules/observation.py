@@ -195,7 +195,7 @@ class Memory:
 
     @property
     def position(self) -> datetime:
-        """That of the newest observation."""
+        """Return the position of the newest observation."""
         return max((observation.position for observation in self.observations), default=NEVER)
 
     def followed_by(self, observation: Observation | None) -> tuple[Observation, ...]:
