@@ -41,7 +41,7 @@ def run(
     from hsmctl.screens.widgets.password_window import password_asker
 
     first_screen = named_screen(words, lambda name: bool(contexts or regions) or _may_be_cluster(command, name))
-    opened = _opened(command, contexts, regions)
+    opened = _open_chosen_contexts(command, contexts, regions)
     app = _app(
         opened,
         ui,
@@ -61,7 +61,7 @@ def run(
 
 
 def _may_be_cluster(command: Session, name: str) -> bool:
-    """Whether a word can name a cluster. If AWS does not answer, the UI opens and says why."""
+    """Return whether a word can name a cluster. If AWS does not answer, the UI opens and says why."""
     try:
         command.cluster_id(name)
     except HsmctlError as error:
@@ -150,7 +150,7 @@ def screenshot(
     from hsmctl.screens.picture import draw_screen
     from hsmctl.screens.widgets.theme import DARK
 
-    opened = _opened(command, contexts, regions)
+    opened = _open_chosen_contexts(command, contexts, regions)
     return asyncio.run(draw_screen(_app(opened, ui, DARK.name, start_on=""), line, size, keys))
 
 
@@ -169,7 +169,7 @@ def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
         yield "ui.keys", error
 
 
-def _opened(command: Session, contexts: Sequence[str], regions: Sequence[str]) -> OpenedContexts:
+def _open_chosen_contexts(command: Session, contexts: Sequence[str], regions: Sequence[str]) -> OpenedContexts:
     """Open the current context, or all contexts and regions asked for."""
     from hsmctl.screens.state.session_group import OpenedContexts, open_contexts
 

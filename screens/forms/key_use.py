@@ -112,7 +112,7 @@ def request_certificate(situation: Situation) -> Layout:
     def layout(values: FieldValues) -> Form:
         parts = {attribute: first(values, field.name).strip() for attribute, field in _SUBJECT.items()}
         parts["C"] = parts["C"].upper()
-        subject = ",".join(f"{attribute}={_escaped(value)}" for attribute, value in parts.items() if value)
+        subject = ",".join(f"{attribute}={_escape_value(value)}" for attribute, value in parts.items() if value)
         asked = dict(_SUBJECT)
         if not re.fullmatch(r"([A-Z]{2})?", parts["C"]):
             asked["C"] = replace(asked["C"], remark=(Mark.BAD, "Use two letters, such as DE"))
@@ -128,6 +128,6 @@ def request_certificate(situation: Situation) -> Layout:
     return layout
 
 
-def _escaped(value: str) -> str:
+def _escape_value(value: str) -> str:
     """Return a value as RFC 4514 writes it."""
     return re.sub(r'[\\,+;"<>]|^#', r"\\\g<0>", value)

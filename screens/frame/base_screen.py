@@ -75,7 +75,7 @@ class BaseScreen(DataScreen):
         self._set_up = False
 
     def compose(self) -> ComposeResult:
-        """Header, tabs, body, and key line."""
+        """Lay out the header, the tabs, the body and the key line."""
         yield from self._bars.compose_top()
         with Area(id="body"):
             yield from self.body()
@@ -132,14 +132,14 @@ class BaseScreen(DataScreen):
 
     @property
     def data_time(self) -> datetime | None:
-        """When the data was read."""
+        """Return when the data was read."""
         if self.own:
             return self.own.at
         return super().data_time
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:
-        """Why the screen's own data could not be read the last time."""
+        """Return why the screen's own data could not be read the last time."""
         if self.own and self.own.error:
             return (self.own.error,)
         return ()
@@ -381,11 +381,11 @@ class BaseScreen(DataScreen):
         await self.on_worker_state_changed()
 
     @on(KeyLine.Chosen)
-    async def _clicked(self, event: KeyLine.Chosen) -> None:
+    async def _run_clicked_command(self, event: KeyLine.Chosen) -> None:
         await self._perform_or_refuse(event.command)
 
     @on(CommandLine.Entered)
-    async def _entered(self, event: CommandLine.Entered) -> None:
+    async def _submit_command_line(self, event: CommandLine.Entered) -> None:
         await self.prompt.submit(event)
 
     @on(FilterLine.Changed)

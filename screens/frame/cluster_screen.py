@@ -48,7 +48,7 @@ class ClusterOrTokenScreen(BaseScreen):
 
     @property
     def finished_repair(self) -> FinishedRepair | None:
-        """The cluster's repair that has just ended."""
+        """Return the cluster's repair that has just ended."""
         if self.cluster:
             return self.fleet.finished_repairs.get(self.cluster.cluster_id)
         return None

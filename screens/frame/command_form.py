@@ -60,7 +60,9 @@ def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None =
             if not open_positionals[0].several:
                 del open_positionals[0]
         values.setdefault(name, []).append(word)
-    return {field.name: _checked(form, field, values[field.name]) for field in form.fields if field.name in values}
+    return {
+        field.name: _validate_values(form, field, values[field.name]) for field in form.fields if field.name in values
+    }
 
 
 def is_complete(form: Form, values: FieldValues) -> bool:
@@ -99,7 +101,7 @@ def _option(field: Field) -> click.Option:
     return click.Option(names, multiple=True)
 
 
-def _checked(form: Form, field: Field, values: Sequence[str]) -> list[str]:
+def _validate_values(form: Form, field: Field, values: Sequence[str]) -> list[str]:
     """Return the values, choices as the command spells them, without the placeholders of printed advice."""
     name = field.option or field.name
     choices = {choice.lower(): choice for choice in field.choices}

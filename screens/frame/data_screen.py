@@ -223,7 +223,7 @@ class DataScreen(Screen[None]):
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:
-        """Why the screen's own data could not be read the last time."""
+        """Return why the screen's own data could not be read the last time."""
         return ()
 
     @property

@@ -43,7 +43,7 @@ def ask_to_hold(screen: DataScreen, suggested_reason: str) -> None:
     if cluster is None:
         return
     effects = [((sentence, TextRole.PLAIN),) for sentence in _HELD]
-    window = ReasonWindow(f"Put {_named(cluster)} on hold", effects, "Hold", suggested_reason)
+    window = ReasonWindow(f"Put {_cluster_title(cluster)} on hold", effects, "Hold", suggested_reason)
     screen.app.push_screen(window, partial(_hold, screen, cluster))
 
 
@@ -65,20 +65,20 @@ def ask_to_release(screen: DataScreen, suggested_reason: str) -> None:
     effects: list[Spans] = [((_RELEASED, TextRole.PLAIN),)]
     if held := screen.session.fleet.holds.get(cluster.cluster_id):
         effects.insert(0, ((f"On hold since {instant(held.set_at)}: ", TextRole.MUTED), (held.reason, TextRole.PLAIN)))
-    window = ReasonWindow(f"Release the hold on {_named(cluster)}", effects, "Release", suggested_reason)
+    window = ReasonWindow(f"Release the hold on {_cluster_title(cluster)}", effects, "Release", suggested_reason)
     screen.app.push_screen(window, partial(_release, screen, cluster))
 
 
 async def _hold(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
     if reason:
         put = partial(screen.session.connection.use(ClusterHolds).put, cluster.cluster_id, reason)
-        await _change(screen, put, f"{_named(cluster)} is on hold")
+        await _change(screen, put, f"{_cluster_title(cluster)} is on hold")
 
 
 async def _release(screen: DataScreen, cluster: Cluster, reason: str | None) -> None:
     if reason:
         end = partial(screen.session.connection.use(ClusterHolds).release, cluster.cluster_id, reason)
-        await _change(screen, end, f"Released the hold on {_named(cluster)}")
+        await _change(screen, end, f"Released the hold on {_cluster_title(cluster)}")
 
 
 async def _change(screen: DataScreen, change: Callable[[], Hold], result: str) -> None:
@@ -92,5 +92,5 @@ async def _change(screen: DataScreen, change: Callable[[], Hold], result: str) -
     screen.hsmctl_app.look(afresh=True)  # the next steps depend on what the journal says about the hold
 
 
-def _named(cluster: Cluster) -> str:
+def _cluster_title(cluster: Cluster) -> str:
     return cluster.name or cluster.cluster_id

@@ -257,7 +257,7 @@ class _Review:
         """Show the progress until these workers have ended. They go on if the plan is closed."""
         from hsmctl.screens.widgets.operation_strip import strip_lines
 
-        ended = asyncio.ensure_future(_ended(workers))
+        ended = asyncio.ensure_future(_wait_for_workers(workers))
         while not ended.done():
             running = [run for run in self._session.fleet.runs if run.running]
             commands = self._screen.hsmctl_app.background_commands.titles
@@ -265,7 +265,7 @@ class _Review:
             await asyncio.wait({ended}, timeout=1.0)
 
 
-async def _ended(workers: Collection[Worker[Any]]) -> None:
+async def _wait_for_workers(workers: Collection[Worker[Any]]) -> None:
     for worker in workers:
         with suppress(WorkerError):  # the app is ending
             await worker.wait()

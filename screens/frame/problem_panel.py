@@ -37,7 +37,7 @@ class ProblemPanel(Panel):
         of_several: bool,
         keys: Callable[[Problem, int], Spans] | None = None,
     ) -> None:
-        """`of_several` means that the problems may be those of several clusters, so that each names its own.
+        """Prepare the panel; with `of_several`, each problem names its cluster.
 
         `keys` makes the last line of the explanation, if that is not always `problem_keys`.
         """
@@ -62,7 +62,7 @@ class ProblemPanel(Panel):
         )
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
-        """What the title leaves out and the effect, or else the next step; then the current step and the keys."""
+        """Say what the title leaves out and the effect, or else the next step; then the current step and the keys."""
         if self.is_attached and self.screen.has_class("-tall"):
             most_lines = 5
         elif self.table.counts[0] == 1:

@@ -17,7 +17,7 @@ class Reloader:
     """Keeps one screen up to date while it is visible."""
 
     def __init__(self, screen: DataScreen, session: ContextSession) -> None:
-        """`session` is the one that the screen begins with."""
+        """Prepare the reloading of a screen; `session` is the one that it begins with."""
         self._screen = screen
         self._epoch = session.epoch
         self._loaded_at = session.connection.clock.now()

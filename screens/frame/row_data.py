@@ -29,7 +29,7 @@ class RowData(Generic[Data]):
 
     @property
     def errors(self) -> list[HsmctlError]:
-        """Why rows could not be read."""
+        """Return why rows could not be read."""
         return [outcome.error for outcome in self.outcomes.values() if isinstance(outcome, Failed)]
 
     def read(self, row: Hashable, ask: Callable[[], Awaitable[Data]]) -> None:

@@ -40,7 +40,7 @@ _BEFORE_NOUN = re.compile(r"(?:(?:--lab|(?:-c|--context|--region|--profile)[ =]\
 def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     """Return the command with this name, also in the plural, or the only one that begins with it."""
     for spelling in (name, name.removesuffix("s")):
-        if command := _named(spelling, commands):
+        if command := _find_command(spelling, commands):
             return command
     candidates = [command for command in commands if name and command.name.startswith(name)]
     if len(candidates) == 1:
@@ -48,7 +48,7 @@ def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     return None
 
 
-def _named(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
+def _find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
     return next((command for command in commands if name in (command.name, *command.aliases)), None)
 
 
@@ -86,7 +86,7 @@ def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarge
     name, _, arguments = line.removeprefix(context_options).partition(" ")
     commands = reachable_commands(own_commands, screen)
     arguments = arguments.strip()
-    exact = _named(name, commands)
+    exact = _find_command(name, commands)
     words = [name, *arguments.split()]
     if exact and not exact.takes and arguments.startswith("-"):  # such as `check --via login`
         path = next((path for path, command in OWN_WAYS.items() if command.name == exact.name), name)

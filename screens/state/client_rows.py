@@ -201,7 +201,7 @@ class ClientRow(NamedTuple):
 
     @property
     def fix(self) -> Fix:
-        """The next step; a command if hsmctl has one."""
+        """Return the next step; a command if hsmctl has one."""
         if self.error:
             return Fix(says=self.error.hint)
         if self.reading and not self.reading.is_set_up and self.given:

@@ -98,7 +98,7 @@ class ClusterProgress:
 
     @cached_property
     def records(self) -> Mapping[Stage, tuple[StepRecord, ...]]:
-        """The steps of the operation."""
+        """Return the steps of the operation."""
         records_by_stage: dict[Stage, tuple[StepRecord, ...]] = {}
         if operation := self.operation:
             for number, stage in stage_by_step(operation.plan).items():

@@ -119,7 +119,7 @@ def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
     if all(problem.sync_finding and problem.cause is Cause.MISSING for problem in problems):
         verb = "is" if len(problems) == 1 else "are"
         return f"{counted(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
-    names = list(dict.fromkeys(map(_named, problems)))
+    names = list(dict.fromkeys(map(_problem_phrase, problems)))
     return f"{counted(len(problems), 'problem')}: {', '.join(names[:4])}"
 
 
@@ -134,7 +134,7 @@ def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
     return f"missing, probably on {where}"
 
 
-def _named(problem: Problem) -> str:
+def _problem_phrase(problem: Problem) -> str:
     """Say in a few words what is wrong; `brief` alone is written for a column that names the subject."""
     if problem.remedy.repair and problem.remedy.repair.awaits_last_check:
         return problem.brief

@@ -129,7 +129,7 @@ class ContextSession:
 
     @property
     def conveniences(self) -> Conveniences:
-        """Those of the context."""
+        """Return the conveniences of the context, which only the lab has."""
         return self.connection.context.conveniences
 
     @property
@@ -192,7 +192,7 @@ class ContextSession:
         every = _METRICS_EVERY if awaits_metrics else STATUS_EVERY
         too_old = read_at is None or now - read_at >= self.interval(every)
         clusters_changed = self.fleet.statuses.keys() != self._cluster_ids()
-        if not (too_old or clusters_changed or self._outdated("status")):
+        if not (too_old or clusters_changed or self._is_outdated("status")):
             return
         self._reading_status = True
         self._read_in["status"] = self.epoch
@@ -206,7 +206,7 @@ class ContextSession:
         finally:
             self._reading_status = False
             self._set_fleet(self.fleet._replace(status_read_at=now))
-        if self._outdated("status"):
+        if self._is_outdated("status"):
             await self.refresh_status()
 
     def share(self, cluster: Cluster, epoch: int, **facts: Outcome[object]) -> None:
@@ -242,7 +242,7 @@ class ContextSession:
             while epoch != self.epoch:
                 epoch = self.epoch
                 statuses = tuple(self.fleet.statuses.values())
-                work = await call(lambda: _unfinished(self.connection), seconds=STATUS_SECONDS + 10.0)
+                work = await call(lambda: _read_unfinished_work(self.connection), seconds=STATUS_SECONDS + 10.0)
                 await self._note_runs_elsewhere()
                 problems = work_problems(statuses, work)
                 if problems != self.fleet.unfinished:
@@ -258,10 +258,12 @@ class ContextSession:
         fleet = self.fleet
         clock = self.connection.clock
         operations = await call(partial(_running_elsewhere, self.connection, fleet.account, fleet.region))
-        self._runs_elsewhere = tuple(self._named(of_journal(operation, clock.now())) for operation in operations)
+        self._runs_elsewhere = tuple(
+            self._with_cluster_name(of_journal(operation, clock.now())) for operation in operations
+        )
         self._elsewhere_until = clock.monotonic() + _ELSEWHERE_SECONDS
 
-    def _named(self, run: RunningChange) -> RunningChange:
+    def _with_cluster_name(self, run: RunningChange) -> RunningChange:
         if run.plan.cluster_id and (cluster := self.fleet.cluster(run.plan.cluster_id)):
             return replace(run, cluster_name=cluster.name)
         return run
@@ -274,7 +276,7 @@ class ContextSession:
             return *own_runs, *self._runs_elsewhere
         return own_runs
 
-    def _outdated(self, what: str) -> bool:
+    def _is_outdated(self, what: str) -> bool:
         return self._read_in.get(what) != self.epoch
 
     def _cluster_ids(self) -> set[str]:
@@ -342,7 +344,7 @@ class ContextSession:
                 await self._check(cluster, options)
         finally:
             self._set_fleet(self.fleet._replace(step_checks=self.fleet.step_checks - step_ids))
-        if self.conveniences.free_reads and self._outdated(cluster.cluster_id):
+        if self.conveniences.free_reads and self._is_outdated(cluster.cluster_id):
             await self.check(self.fleet.cluster(cluster.cluster_id) or cluster)
 
     async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
@@ -425,7 +427,7 @@ class ContextSession:
 
         clock = self.connection.clock
         run = RunningChange(plan=plan, began=clock.now(), done=done)
-        run = self._named(run)
+        run = self._with_cluster_name(run)
         index = len(self.fleet.runs)
         self._set_fleet(self.fleet._replace(runs=(*self.fleet.runs, run)))
         try:
@@ -485,8 +487,8 @@ class ContextSession:
             return was_changed and check.is_overtaken and not check.login_refused
         if any(run.running and run.plan.noun == "cluster up" for run in self.fleet.runs):
             return False  # the crypto user may not exist yet
-        if check.login_refused or self._outdated(cluster.cluster_id):
-            return self._outdated(cluster.cluster_id)
+        if check.login_refused or self._is_outdated(cluster.cluster_id):
+            return self._is_outdated(cluster.cluster_id)
         return check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
 
     def _set_fleet(self, fleet: FleetState) -> None:
@@ -535,7 +537,7 @@ def _is_local_other(connection: Connection, operation: Operation) -> bool:
     return connection.operations.holder(operation) not in (None, os.getpid())
 
 
-def _unfinished(connection: Connection) -> tuple[UnfinishedWork, ...]:
+def _read_unfinished_work(connection: Connection) -> tuple[UnfinishedWork, ...]:
     """Read interrupted operations and what drills left, on a thread."""
     from hsmctl.status.rules.unfinished import of_interrupted
     from hsmctl.status.unfinished import UnfinishedWorkFinder

@@ -84,12 +84,12 @@ class KeySync(NamedTuple):
 
     @property
     def differs(self) -> bool:
-        """Whether HSMs were seen to differ."""
+        """Return whether HSMs were seen to differ."""
         return self.mark in (Mark.BAD, Mark.DIFFERENT, Mark.ATTRIBUTES)
 
     @property
     def is_uneven(self) -> bool:
-        """Whether HSMs differ, or one lacks the key and it is not known to be new."""
+        """Return whether HSMs differ, or one lacks the key and it is not known to be new."""
         return self.differs or self is _NEW_OR_MISSING
 
 
@@ -136,23 +136,23 @@ class KeyRow(NamedTuple):
 
     @property
     def key(self) -> Key:
-        """The key; of a pair, the private one."""
+        """Return the key; of a pair, the private one."""
         return self.group.key
 
     @property
     def owner(self) -> str:
-        """The crypto user that owns it; empty if that is unknown."""
+        """Return the crypto user that owns it; empty if that is unknown."""
         report = self.reports[0]
         return report.owner if report else self.key.owner
 
     @property
     def halves(self) -> tuple[Key, ...]:
-        """All objects of the row."""
+        """Return all objects of the row."""
         return self.group.key, *self.group.public
 
     @property
     def kind(self) -> str:
-        """Its class in a word."""
+        """Return the key's class in one word."""
         object_class = self.key.identity.object_class
         if self.group.public:
             return "pair"
@@ -160,12 +160,12 @@ class KeyRow(NamedTuple):
 
     @property
     def uses(self) -> list[str]:
-        """What its halves may be used for."""
+        """Return what its halves may be used for."""
         return [use for use in _USES if any(use in half.attributes for half in self.halves)]
 
     @property
     def is_disabled(self) -> bool:
-        """Whether it is a key, and its token reports every use of every half as off."""
+        """Return whether it is a key, and its token reports every use of every half as off."""
         if self.uses or self.key.identity.object_class not in POSSIBLE_USES:
             return False
         return all(
@@ -174,7 +174,7 @@ class KeyRow(NamedTuple):
 
     @property
     def usage(self) -> str:
-        """What the key is for, in few words."""
+        """Return what the key is for, in few words."""
         if self.is_disabled:
             return "disabled"
         attributes = self.key.attributes
@@ -245,7 +245,7 @@ def read_reports(connection: Connection, listing: Listing) -> CliListing:
 
 
 def keys_seen_by(user: str, rows: Sequence[KeyRow]) -> list[Key]:
-    """The objects among which a command finds its keys, if it logs in as this user; without one, as the token's own."""
+    """Return the objects that a command sees if it logs in as this user, by default as the token's own."""
     keys: list[Key] = []
     for row in rows:
         report = row.reports[0]
@@ -305,7 +305,7 @@ def key_rows(
     was_just_listed = bool(evidence and evidence.keys is not None and check.at and now - check.at < SETTLED)
 
     def sync_of(key: Key, report: ReportedKey | None) -> KeySync:
-        """A key keeps its tick only while neither a newer listing nor an open problem contradicts it."""
+        """Return a key's sync state. It keeps its tick only while no newer listing or open problem contradicts it."""
         sync = checked_sync(key, report)
         if report is None or sync.mark.tone is not Tone.GOOD:
             return sync
@@ -344,7 +344,7 @@ def key_rows(
         return unchecked
 
     def report_of(key: Key) -> ReportedKey | None:
-        """A key that is newer than the reports must not get that of another user's key with the same name."""
+        """Find a key's report. A key newer than the reports must not get that of another user's namesake."""
         report = only_match(key, reports or checked_reports)
         if report and report.owner and not key.owner and not report.is_visible_to(user):
             return None
@@ -384,7 +384,7 @@ def _lint_words(violation: Violation) -> str:
 
 
 def _distinct(key: Key) -> Hashable:
-    """What tells a key from the others; lint may add attributes to it."""
+    """Return what tells a key from the others; lint may add attributes to it."""
     return key.identity, key.material, key.owner
 
 

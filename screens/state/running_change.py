@@ -58,7 +58,7 @@ class RunningChange:
 
     @property
     def position(self) -> str:
-        """Which step is running, and of how many."""
+        """Return which step is running, and of how many."""
         return position_text(self.plan, max(self.done, self.number - 1))
 
     def spent(self, number: int, now: datetime) -> timedelta | None:

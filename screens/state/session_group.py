@@ -176,11 +176,11 @@ class SessionGroup:
             runs=tuple(sorted(chain.from_iterable(fleet.runs for fleet in fleets), key=lambda run: run.began)),
             awaited=sum(not fleet.answered for fleet in fleets),
             unread=tuple(self._unread()),
-            unfinished=tuple(self._unfinished()),
+            unfinished=tuple(self._unfinished_problems()),
         )
 
-    def _unfinished(self) -> Iterable[Problem]:
-        """Each once, with its context and region unless that is the first."""
+    def _unfinished_problems(self) -> Iterable[Problem]:
+        """Yield each piece of unfinished work once, with its context and region unless that is the first."""
         listed: set[Hashable] = set()
         for session in self.members:
             if session is self.members[0]:

@@ -62,12 +62,12 @@ class SyncCheck:
 
     @property
     def current(self) -> SyncCheck:
-        """The check, without its results if they are outdated."""
+        """Return the check, without its results if they are outdated."""
         return self.without_results if self.is_overtaken else self
 
     @property
     def without_results(self) -> SyncCheck:
-        """Only the history of the check, and whether it is running or has failed."""
+        """Return the check with only its history, and whether it is running or has failed."""
         return SyncCheck(past=self.past, running=self.running, error=self.error)
 
     @property
@@ -91,12 +91,12 @@ class SyncCheck:
             any(isinstance(error, PinRefused) for error in login_errors)
             or isinstance(self.error, Denied)
             or isinstance(self.not_read, PinRefused)
-            or any(map(_refused, readings))
+            or any(map(_was_refused, readings))
         )
 
     @property
     def may_be_repeated(self) -> bool:
-        """Whether it failed or could not ask a source, and a new attempt would not try a refused PIN."""
+        """Return whether it failed or could not ask a source, and a new attempt would not try a refused PIN."""
         if self.error:
             return not isinstance(self.error, PinRefused | LoginBlocked)
         return bool(self.coverage and self.coverage.evidence.failures) and not self.login_refused
@@ -114,5 +114,5 @@ class SyncCheck:
         return next((reading for reading in readings if reading.replica.name == name), None)
 
 
-def _refused(reading: Reading) -> bool:
+def _was_refused(reading: Reading) -> bool:
     return isinstance(reading.outcome, Failed) and isinstance(reading.outcome.error, Denied)

@@ -146,7 +146,7 @@ class TypedSettings:
         return replace(context, clients=(*context.clients, client))
 
     def _with_table(self, context: Context, values: FieldValues) -> Context:
-        """Without a table, every host is expected to reach the new cluster and the others."""
+        """Give the new cluster a table in the context; without one, every host is expected to reach every cluster."""
         self._tables = {}
         name = first(values, "name")
         table = _typed_table(values)

@@ -19,7 +19,7 @@ class _OpenRepair(NamedTuple):
 
 
 class WatchedRepairs:
-    """The repair of each cluster's worst problem, from its alarm to its end."""
+    """Follows the repair of each cluster's worst problem, from its alarm to its end."""
 
     def __init__(self) -> None:
         self.finished: dict[str, FinishedRepair] = {}

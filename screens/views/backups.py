@@ -90,7 +90,7 @@ class BackupsScreen(ClusterBaseScreen):
         self._calendar = Detail()
         self.backups: Table[Backup] = Table(self._columns(), lambda backup: backup.backup_id, id="backups")
         self.backups.lists_targets = True
-        self.own = OwnData(self, "the backups", self._ask, show=self._listed, judge=self._verdict, empty=_NONE)
+        self.own = OwnData(self, "the backups", self._ask, show=self._show_backups, judge=self._verdict, empty=_NONE)
         super().__init__(session, cluster, self.backups)
 
     @property
@@ -125,7 +125,7 @@ class BackupsScreen(ClusterBaseScreen):
             await self.perform(UP, shlex.join(("--from-backup", backup_id)))
 
     @on(Table.Moved)
-    def _selected(self) -> None:
+    def _follow_selected_backup(self) -> None:
         self.update_header()
 
     def body(self) -> ComposeResult:
@@ -143,7 +143,7 @@ class BackupsScreen(ClusterBaseScreen):
         self._drills = [drill for drill in drills if drill.cluster_id == self.cluster.cluster_id]
         return await self.session.backups(self.cluster)
 
-    def _listed(self, backups: Sequence[Backup]) -> None:
+    def _show_backups(self, backups: Sequence[Backup]) -> None:
         self.backups.show(backups)
         self._calendar.show(list(_calendar_lines(backups, self.session.connection.clock.now().date())))
         self._read_copies()

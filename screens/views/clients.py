@@ -157,7 +157,7 @@ class ClientsScreen(BaseScreen):
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:
-        """Why hosts could not be checked."""
+        """Return why hosts could not be checked."""
         return self._readings.errors
 
     def reload(self) -> None:

@@ -252,7 +252,7 @@ class KmsScreen(BaseScreen):
         self.lines.show(list(kms_lines(self._stores, entries)))
 
     def _verdict(self, keys: KmsKeyList, width: int) -> Iterator[Spans]:
-        """How much there is, how much of it needs attention, and what could not be read."""
+        """Yield how much there is, how much of it needs attention, and what could not be read."""
         problem_marks = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
         counts = f"{counted(len(self._stores), 'key store')}, {counted(len(keys.entries), 'KMS key')}"
         if problem_marks:

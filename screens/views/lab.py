@@ -349,7 +349,7 @@ class LabScreen(BaseScreen):
         """Play a scenario and show its messages as they arrive. It continues when this screen is closed."""
         self._scenario_messages = ()
         try:
-            async for batch in stream(lambda: self._played(name)):
+            async for batch in stream(lambda: self._play_scenario(name)):
                 self._scenario_messages = (
                     *self._scenario_messages,
                     *(line for text in batch for line in text.splitlines()),
@@ -371,7 +371,7 @@ class LabScreen(BaseScreen):
         )
         return LabState(status=status, faults=status.faults, kinds=kinds, scenarios=names)
 
-    def _played(self, name: str) -> Iterator[str]:
+    def _play_scenario(self, name: str) -> Iterator[str]:
         from hsmctl.lab_client.scenario import parse
 
         lab = self.session.connection.use(LabRunner)

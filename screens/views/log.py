@@ -124,7 +124,7 @@ class LogScreen(BaseScreen):
     def __init__(self, session: ContextSession) -> None:
         self._failed = 0
         self.records: Table[Record] = Table(self._columns(), lambda record: record.number, id="log")
-        self.own = OwnData(self, "the journal", self._ask, show=self._listed, judge=self._verdict, empty=_NONE)
+        self.own = OwnData(self, "the journal", self._ask, show=self._show_records, judge=self._verdict, empty=_NONE)
         super().__init__(session, self.records)
 
     @property
@@ -152,7 +152,7 @@ class LogScreen(BaseScreen):
     async def _ask(self) -> Sequence[Record]:
         return await call(lambda: _records(self.session.connection.journal.records())[::-1])
 
-    def _listed(self, records: Sequence[Record]) -> None:
+    def _show_records(self, records: Sequence[Record]) -> None:
         self._failed = sum(record.mark is Mark.BAD for record in records)
         self.records.shows_newest = True
         self.records.show(records)

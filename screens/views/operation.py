@@ -145,7 +145,7 @@ class OperationEntry:
 
     @property
     def progress(self) -> str:
-        """The finished steps and all steps, as the views count them."""
+        """Return the finished steps and all steps, as the views count them."""
         done, total = step_count(self.plan, self.done)
         return f"{done}/{total}"
 
@@ -368,7 +368,7 @@ class OperationScreen(BaseScreen):
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:
-        """Why the journal could not be read."""
+        """Return why the journal could not be read."""
         return (self._error,) if self._error else ()
 
     def reload(self) -> None:
@@ -397,7 +397,7 @@ class OperationScreen(BaseScreen):
         }
 
     def describe(self, width: int) -> Description | None:
-        """The operation's result and plan, or its error."""
+        """Return the operation's result and plan, or its error."""
         entry = self.operations.current
         if entry is None:
             return None

@@ -52,7 +52,7 @@ def _outcome(result: PostureResult) -> Spans:
     return sign(mark), (f" {_WORDS.get(result.outcome, result.outcome)}", TextRole.PLAIN)
 
 
-def _observed(result: PostureResult) -> str:
+def _observations_text(result: PostureResult) -> str:
     return (
         "; ".join(observation.says for observation in result.observations if observation.outcome is result.outcome)
         or result.rule.says
@@ -70,7 +70,7 @@ COLUMNS: tuple[TableColumn[PostureResult], ...] = (
         width=10,
         grows=True,
     ),
-    TableColumn(heading=("SEEN",), text=_observed, width=30, fills=True),
+    TableColumn(heading=("SEEN",), text=_observations_text, width=30, fills=True),
     TableColumn(
         heading=("REQUIREMENT",), text=lambda result: result.rule.says, role=TextRole.MUTED, width=50, from_width=120
     ),

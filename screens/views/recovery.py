@@ -161,7 +161,7 @@ class RecoveryScreen(ClusterBaseScreen):
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:
-        """Why parts could not be read."""
+        """Return why parts could not be read."""
         return self._errors
 
     def reload(self) -> None:

@@ -62,7 +62,7 @@ class TeamScreen(BaseScreen):
         self._error: HsmctlError | None = None
         """Why the shared state cannot be used, though something of it is known."""
         self.locks: Table[TeamLock] = Table(self._columns(), lambda lock: lock.target, id="locks")
-        self.own = OwnData(self, "the shared state", self._ask, show=self._listed, judge=self._verdict)
+        self.own = OwnData(self, "the shared state", self._ask, show=self._show_locks, judge=self._verdict)
         super().__init__(session, self.locks)
 
     @property
@@ -95,7 +95,7 @@ class TeamScreen(BaseScreen):
             return self._status.locks or ()
         return ()
 
-    def _listed(self, locks: Sequence[TeamLock]) -> None:
+    def _show_locks(self, locks: Sequence[TeamLock]) -> None:
         self.list_panel.entitle("Locks")
         if self._error:
             self.locks.set_empty_text(error_lines(self._error, self.locks.size.width))

@@ -103,7 +103,7 @@ class TokensScreen(OverallScreen):
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Not after a login was refused."""
+        """Reload unasked, unless a login was refused."""
         return not any(isinstance(error, Denied) for error in self.read_errors)
 
     def on_screen_resume(self) -> None:
@@ -116,7 +116,7 @@ class TokensScreen(OverallScreen):
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:
-        """Why tokens could not be read."""
+        """Return why tokens could not be read."""
         return self._facts.errors
 
     def reload(self) -> None:
@@ -240,8 +240,8 @@ class TokensScreen(OverallScreen):
         if isinstance(outcome, Failed):
             lines += finding_lines(Mark.UNREADABLE, str(outcome.error), error_hint(outcome.error), room.width)
         if facts := self._known(token):
-            lines += section("Token", _reported(facts), room.width)
-        lines += section("Configuration", _configured(token), room.width)
+            lines += section("Token", _reported_facts(facts), room.width)
+        lines += section("Configuration", _configured_facts(token), room.width)
         return [*lines, keycap("enter", "Open its keys")]
 
 
@@ -255,7 +255,7 @@ def _cluster(token: ShownToken) -> str:
     return token.entry.cluster or "–"
 
 
-def _reported(facts: TokenFacts) -> Iterator[Fact]:
+def _reported_facts(facts: TokenFacts) -> Iterator[Fact]:
     yield "Label", facts.label
     yield "Model", f"{facts.model}, firmware {facts.firmware}"
     yield "Manufacturer", facts.manufacturer
@@ -263,7 +263,7 @@ def _reported(facts: TokenFacts) -> Iterator[Fact]:
     yield "Mechanisms", str(len(facts.mechanisms))
 
 
-def _configured(token: ShownToken) -> Iterator[Fact]:
+def _configured_facts(token: ShownToken) -> Iterator[Fact]:
     entry = token.entry
     yield "Module", entry.module
     yield "Host", _host(token)

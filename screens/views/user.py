@@ -246,7 +246,9 @@ class UserScreen(ClusterBaseScreen):
         )
         self.users: Table[HsmUser] = Table((name, *_COLUMNS), lambda user: (user.name, user.role), id="users")
         self.users.lists_targets = True
-        self.own = OwnData(self, "the users with cloudhsm-cli", self._ask, show=self._listed, judge=self._verdict)
+        self.own = OwnData(
+            self, "the users with cloudhsm-cli", self._ask, show=self._read_activity_if_shown, judge=self._verdict
+        )
         super().__init__(session, cluster, self.users)
 
     @property
@@ -264,7 +266,7 @@ class UserScreen(ClusterBaseScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """The step that is due for the selected user, or else for the worst problem with users."""
+        """Return the step that is due for the selected user, or else for the worst problem with users."""
         user = self.users.current
         if user and (problem := self._problem_of(user)):
             return problem.next_step
@@ -363,7 +365,7 @@ class UserScreen(ClusterBaseScreen):
             return verdict_lines(Mark.PENDING, "reading", "Reading the users again after a change", width)
         return _verdict(listing, self.subject_problems(), width)
 
-    def _listed(self, _: UserListing) -> None:
+    def _read_activity_if_shown(self, _: UserListing) -> None:
         if self.has_class("-tall"):
             self._read_activity()
 
@@ -458,7 +460,7 @@ def _facts(user: HsmUser) -> Iterator[Fact]:
         yield "Role", "Belongs to CloudHSM, which synchronizes keys with it."
     else:
         yield "Role", _ROLES.get(user.role, user.role)
-    yield "Locked", _locked(user)
+    yield "Locked", _locked_cell(user)
     yield "MFA", user.mfa or "off"
     yield "Approver", user.quorum or "no"
     coverage = "on every connected HSM" if user.coverage == FULL else user.coverage
@@ -466,7 +468,7 @@ def _facts(user: HsmUser) -> Iterator[Fact]:
     yield from ((name.replace("-", " "), str(value)) for name, value in user.more.items())
 
 
-def _locked(user: HsmUser) -> str:
+def _locked_cell(user: HsmUser) -> str:
     return {"false": "no", "true": "yes"}.get(user.locked, user.locked)
 
 
@@ -478,7 +480,7 @@ _COLUMNS: tuple[TableColumn[HsmUser], ...] = (
     TableColumn(heading=("ROLE",), text=lambda user: user.role.partition("(")[0], width=12, grows=True),
     TableColumn(heading=("MFA",), text=lambda user: user.mfa or "off", width=7, grows=True),
     TableColumn(heading=("QUORUM",), text=lambda user: user.quorum or "–", width=8, grows=True, from_width=94),
-    TableColumn(heading=("LOCKED",), text=_locked, width=6, grows=True, from_width=94),
+    TableColumn(heading=("LOCKED",), text=_locked_cell, width=6, grows=True, from_width=94),
     TableColumn(heading=("COVERAGE",), text=lambda user: user.coverage, width=12),
     TableColumn(heading=("STATUS",), text=_status, role=TextRole.BAD, width=16, fills=True),
 )

@@ -145,7 +145,7 @@ class ConfirmWindow(Window[Plan | None]):
         command: str = "",
         actions: PlanActions | None = None,
     ) -> None:
-        """`target` is the id of what the plan changes; by default the plan's own.
+        """Prepare the window; `target` is the id of what the plan changes, by default the plan's own.
 
         `done` are the numbers of steps that are already done, if the plan is resumed. `where` is the context,
         and `command` the shell command that makes the plan.
@@ -200,7 +200,7 @@ class ConfirmWindow(Window[Plan | None]):
         if self._where:
             title = f"{title} ({self._where})"
         self._frame = Frame(title, (), frame_class)
-        self._failed = [FailedCheck(self._offer.fixes.get(check.fix)) for check in _failed(plan)]
+        self._failed = [FailedCheck(self._offer.fixes.get(check.fix)) for check in _failed_checks(plan)]
         for index, part in enumerate(self._failed):
             part.draw(lambda room, index=index: self._failed_lines(index, room.width))  # type: ignore[misc]
         self._verdict = Static(id="verdict")
@@ -212,12 +212,12 @@ class ConfirmWindow(Window[Plan | None]):
 
     @property
     def plan(self) -> Plan:
-        """The plan with the reasons typed so far."""
+        """Return the plan with the reasons typed so far."""
         typed = {name: reason.value.strip() for name, reason in self._reasons.items()}
         return self._plan.waiving({name: reason for name, reason in typed.items() if reason})
 
     def compose(self) -> ComposeResult:
-        """The plan, which scrolls; below it what must be seen and typed, and the buttons.
+        """Lay out the plan, which scrolls, and below it what must be seen and typed, and the buttons.
 
         If the plan is longer than the window, the parts `if-long` take the place of the parts `if-short`. Once a
         step that cannot be undone is out of sight, the parts `if-pinned` take that of the parts `unless-pinned`.
@@ -320,14 +320,14 @@ class ConfirmWindow(Window[Plan | None]):
 
     def _obstacle(self) -> Spans:
         """Say why the plan cannot be applied."""
-        unwaivable = sum(not check.waiver for check in _failed(self._plan))
+        unwaivable = sum(not check.waiver for check in _failed_checks(self._plan))
         if not unwaivable:
             return sign(Mark.REPORTED), (" Nothing is left to change", TextRole.PLAIN)
         checks = counted(unwaivable, "failed check")
         return sign(Mark.BAD), (f" {checks} cannot be waived: fix this first", TextRole.PLAIN)
 
     def _failed_lines(self, index: int, width: int) -> Iterator[Spans]:
-        check = _failed(self.plan)[index]
+        check = _failed_checks(self.plan)[index]
         yield from plan_text.check_lines([self._wording.check(check)], width)
         part = self._failed[index]
         if part.fix and not check.waived:
@@ -337,7 +337,7 @@ class ConfirmWindow(Window[Plan | None]):
 
     @property
     def _chosen_check(self) -> FailedCheck | None:
-        """The check whose fix `f` runs: the one with the focus, else the first that has a fix."""
+        """Return the check whose fix `f` runs: the one with the focus, else the first that has a fix."""
         if isinstance(self.focused, FailedCheck):
             return self.focused
         return next((part for part in self._failed if part.fix), None)
@@ -449,7 +449,7 @@ class ConfirmWindow(Window[Plan | None]):
 
     @property
     def _matches(self) -> bool:
-        """Whether the end of the id was typed, or more of it, or what confirms the plan on the command line."""
+        """Return whether the end of the id was typed, or more of it, or what confirms the plan on the command line."""
         return confirms(self._typed.value.strip(), self._name_end, (self._deleted_name, *self._plan.confirming_ids))
 
     def _missing(self) -> Sequence[Input]:
@@ -462,7 +462,7 @@ class ConfirmWindow(Window[Plan | None]):
         return [*fields, *self._passwords.blank]
 
     @on(Input.Submitted)
-    def _entered(self, event: Input.Submitted) -> None:
+    def _submit_field(self, event: Input.Submitted) -> None:
         """Apply the plan if the last field was the confirmation or a password; else go on to what is missing."""
         if event.input in self._reasons.values():
             self.set_focus(next(iter(self._missing()), self._apply), scroll_visible=False)
@@ -528,7 +528,7 @@ class ConfirmWindow(Window[Plan | None]):
             self.post_message(PlanReplaced(await actions.check_again()))
 
     @on(PlanReplaced)
-    async def _replaced(self, event: PlanReplaced) -> None:
+    async def _show_new_plan(self, event: PlanReplaced) -> None:
         self._offer = event.offer
         await self._show_anew()
         self._shown_at = monotonic()
@@ -561,7 +561,7 @@ class ConfirmWindow(Window[Plan | None]):
         self._status.draw(lambda room: lines(room.width))
 
     @on(Check.Changed, "#clients")
-    async def _toggled(self, event: Check.Changed) -> None:
+    async def _toggle_client_updates(self, event: Check.Changed) -> None:
         if self._busy:
             with self.prevent(Check.Changed):
                 event.checkbox.value = self._updates_clients
@@ -570,7 +570,7 @@ class ConfirmWindow(Window[Plan | None]):
         await self._show_anew("#clients")
 
     @on(Button.Pressed, "#cancel")
-    def _cancelled(self) -> None:
+    def _cancel_plan(self) -> None:
         self.dismiss(None)
 
 
@@ -596,7 +596,7 @@ def _verb_of(title: str) -> str:
     return "Apply"
 
 
-def _failed(plan: Plan) -> Sequence[Precondition]:
+def _failed_checks(plan: Plan) -> Sequence[Precondition]:
     return [check for check in plan_text.checks_of(summarized(plan)) if not check.holds]
 
 

@@ -29,7 +29,7 @@ _NAME_WIDTH = 12
 
 def section(title: str, facts: Iterable[Fact], width: int) -> list[Spans]:
     """Show facts below a heading, then an empty line; nothing if no fact has a value."""
-    lines = fact_lines(((_padded(name), value) for name, value in facts), width)
+    lines = fact_lines(((_pad_name(name), value) for name, value in facts), width)
     if not lines:
         return []
     if title:
@@ -37,7 +37,7 @@ def section(title: str, facts: Iterable[Fact], width: int) -> list[Spans]:
     return [*lines, ()]
 
 
-def _padded(name: str) -> str:
+def _pad_name(name: str) -> str:
     """Pad a name. An empty one stays empty, because it continues the line above."""
     if not name:
         return ""

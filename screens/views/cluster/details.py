@@ -39,7 +39,7 @@ def certificate_lines(cluster: Cluster) -> Iterator[Spans]:
 
 
 def change_lines(runs: Sequence[RunningChange], cluster: Cluster) -> Iterator[Spans]:
-    """Running changes of this cluster that were started here."""
+    """Describe the running changes of this cluster that were started here."""
     cluster_runs = [run for run in runs if run.running and run.plan.cluster_id == cluster.cluster_id]
     for run in cluster_runs:
         if run.messages:

@@ -157,7 +157,7 @@ class ClusterScreen(ClusterBaseScreen):
             self.action_describe()
 
     def _verdict(self, room: Size) -> list[Spans]:
-        """How many HSMs work, or the worst problem of one."""
+        """Return how many HSMs work, or the worst problem of one."""
         cluster = self.cluster
         mark, count = next(area_marks(cluster, self.fleet))
         problems = problems_of(cluster, self.fleet)
@@ -176,7 +176,7 @@ class ClusterScreen(ClusterBaseScreen):
         return verdict_lines(mark, word, f"{count} in {zones}", room.width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Changes in progress, and the selected HSM."""
+        """Describe the changes in progress and the selected HSM."""
         cluster = self.cluster
         hsm = self.hsms.current
         lines = list(change_lines(self.session.fleet.runs, cluster))
@@ -193,7 +193,7 @@ class ClusterScreen(ClusterBaseScreen):
         return [*section("", facts, room.width), *certificate_lines(self.cluster)]
 
     def _columns(self) -> tuple[TableColumn[Hsm], ...]:
-        """The columns. They read the current data each time they are drawn."""
+        """Return the columns. They read the current data each time they are drawn."""
 
         def name(hsm: Hsm) -> Spans:
             return sign(self._figures[hsm.hsm_id].mark), (f" {hsm.hsm_id}", TextRole.PLAIN)

@@ -252,7 +252,7 @@ class FleetScreen(OverallScreen):
             self._moved()
 
     def _detail(self, room: Size) -> Iterable[Spans]:
-        """The HSMs and the facts of the selected cluster, or where the selected token is."""
+        """Describe the HSMs and the facts of the selected cluster, or where the selected token is."""
         if self.token:
             entry = self.token.entry
             return fact_lines((("module", entry.module), ("label", entry.label), ("host", entry.host)), room.width)

@@ -155,7 +155,7 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
 
 
 def _problem_summary(problems: Sequence[Problem], total: str) -> str:
-    """What could not be read comes first, and is not counted."""
+    """Sum up the problems. What could not be read comes first, and is not counted."""
     unread = [problem.location for problem in problems if problem.is_unread_region]
     known = [problem for problem in problems if not problem.is_unread_region]
     says = counted(len(known), "problem")

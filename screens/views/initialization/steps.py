@@ -248,19 +248,19 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
     for name, value, fix in needed:
         text = value or f"Next: {fix}"
         mark = Mark.REPORTED if value else Mark.BAD
-        yield from _checked(sign(mark), name, text, width)
+        yield from _check_lines(sign(mark), name, text, width)
     for name, value in optional.items():
         if value:
             bullet = sign(Mark.REPORTED)
         else:
             bullet = TO_DO
-        yield from _checked(bullet, name, value or "chosen in the form", width)
+        yield from _check_lines(bullet, name, value or "chosen in the form", width)
 
 
 _WRITABLE = "use a context that is not read_only"
 
 
-def _checked(mark: Span, name: str, value: str, width: int) -> Iterator[Spans]:
+def _check_lines(mark: Span, name: str, value: str, width: int) -> Iterator[Spans]:
     return wrap_spans((SPACE, mark, (f" {name:<{_LABEL + 1}}", TextRole.MUTED), (value, TextRole.PLAIN)), width)
 
 

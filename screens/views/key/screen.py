@@ -174,7 +174,7 @@ def _status(row: KeyRow) -> Spans:
 
 
 def _row_id(row: KeyRow) -> Hashable:
-    """The owner of a key that was listed first becomes known later, which must not move the cursor or a mark."""
+    """Identify a row so that neither cursor nor marks move when the key's owner becomes known later."""
     return row.key.identity, row.key.material, row.owner if row.is_foreign else ""
 
 
@@ -237,12 +237,12 @@ _RANDOM_COLUMNS = tuple(number for number, column in enumerate(_COLUMNS) if colu
 
 
 def _filter_cells(row: KeyRow) -> list[str]:
-    """The texts by which a filter marks a key; the table shows the id of a key without a label as its name."""
+    """Return the texts by which a filter marks a key; the table shows the id of a key without a label as its name."""
     return [text(row.key.identity.label), *(column.text(row) for column in _COLUMNS[1:])]
 
 
-def _meeting(conditions: Sequence[Condition], rows: Sequence[KeyRow]) -> tuple[Sequence[KeyRow], str]:
-    """The rows that meet the conditions, and a note about those of which that is unknown."""
+def _rows_meeting(conditions: Sequence[Condition], rows: Sequence[KeyRow]) -> tuple[Sequence[KeyRow], str]:
+    """Return the rows that meet the conditions, and a note about those of which that is unknown."""
     try:
         tests = [parse_condition(condition) for condition in conditions]
     except UsageError as error:
@@ -261,7 +261,7 @@ def _meeting(conditions: Sequence[Condition], rows: Sequence[KeyRow]) -> tuple[S
 
 
 def _selected_by_text(row_filter: Filter, row: KeyRow) -> bool:
-    """Whether the terms select a key, whatever the attributes are that its token does not report."""
+    """Return whether the terms select a key, whatever the attributes are that its token does not report."""
     variants = [row]
     if unreported := unreported_attributes(row.key):
         key = replace(row.key, attributes=row.key.attributes | unreported)
@@ -289,18 +289,18 @@ class KeyScreen(ClusterOrTokenScreen):
         """The epoch in which cloudhsm-cli was asked. It is slow, so only a change, a gap or `r` asks it again."""
         self.keys_table: Table[KeyRow] = Table(_COLUMNS, _row_id, id="keys")
         self.keys_table.lists_targets = True
-        self.keys_table.rows.properties = RowProperties(PROPERTIES, _meeting)
-        self.own = OwnData(self, "the keys", self._ask, show=self._listed, judge=self._verdict)
+        self.keys_table.rows.properties = RowProperties(PROPERTIES, _rows_meeting)
+        self.own = OwnData(self, "the keys", self._ask, show=self._show_listing, judge=self._verdict)
         super().__init__(session, subject, self.keys_table)
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Not after a login was refused or a password was not entered."""
+        """Reload unasked, unless a login was refused or a password was not entered."""
         return not isinstance(self.own.error, Denied | UsageError)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line; without a key, those that make one."""
+        """Return the commands in the key line; without a key, those that make one."""
         row = self.keys_table.current
         if row and (row.violations or row.sync.differs):
             return FIX, *self.main_commands
@@ -310,14 +310,14 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @property
     def problem(self) -> Problem | None:
-        """The problem that names the selected key."""
+        """Return the problem that names the selected key."""
         row = self.keys_table.current
         names = [str(half.identity) for half in row.halves] if row else []
         return next((problem for problem in self.subject_problems() if problem.about in names), None)
 
     @property
     def selected_id(self) -> str | None:
-        """The label of the selected key."""
+        """Return the label of the selected key."""
         row = self.keys_table.current
         if row:
             return str(row.key.identity)
@@ -325,7 +325,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @property
     def chosen(self) -> tuple[KeyRow, ...]:
-        """The marked rows, or the selected one."""
+        """Return the marked rows, or the selected one."""
         if marked_rows := self.keys_table.marked_items:
             return marked_rows
         if self.keys_table.current:
@@ -334,7 +334,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @property
     def target_name(self) -> str | None:
-        """The label of the chosen key, or the number of several."""
+        """Return the label of the chosen key, or the number of several."""
         rows = self.chosen
         if len(rows) > 1:
             return counted(len(rows), "marked key")
@@ -370,7 +370,7 @@ class KeyScreen(ClusterOrTokenScreen):
         return f"{note} (a pair is 2 keys)" if self._rows.kinds["pair"] else note
 
     def describe(self, width: int) -> Description | None:
-        """Details of the selected key with all its attributes, or the error."""
+        """Describe the selected key with all its attributes, or the error."""
         row = self.keys_table.current
         if row is None:
             return super().describe(width)
@@ -408,7 +408,7 @@ class KeyScreen(ClusterOrTokenScreen):
         # While typing, owner: finds parts of names. For a change it is a condition, as on the command line.
         columns = ["" if name == "OWNER" else name for name in rows.names]
         row_filter = Filter.parse(rows.query, columns, PROPERTIES)
-        selected, unknown = _meeting(row_filter.conditions, rows.shown)
+        selected, unknown = _rows_meeting(row_filter.conditions, rows.shown)
         if unknown:
             self.warn(f"not marked: {unknown}")
         if row_filter.terms:
@@ -509,14 +509,14 @@ class KeyScreen(ClusterOrTokenScreen):
         return values
 
     def _other_owner(self, row: KeyRow) -> str:
-        """The owner of a key, unless that is the token's own user or unknown."""
+        """Return the owner of a key, unless that is the token's own user or unknown."""
         listing = self.own.value
         if listing is None or row.owner == listing.inventory.user.lower():
             return ""
         return row.owner
 
     def _acting_users(self, form: Form) -> set[str]:
-        """As whom a command must log in for the chosen keys; an empty name is the token's own user, or a typed one.
+        """Return as whom a command must log in for the chosen keys; "" is the token's own user, or a typed one.
 
         Only its owner can change or wrap a key, but any user that sees it can use it.
         """
@@ -562,7 +562,7 @@ class KeyScreen(ClusterOrTokenScreen):
             ask = partial(list_keys, connection, self.cluster or self._subject, self.check)
         return await call(ask, seconds=_LISTING_SECONDS)
 
-    def _listed(self, listing: Listing) -> None:
+    def _show_listing(self, listing: Listing) -> None:
         self._entitle(listing)
         self.session.opened_tokens.add(listing.replica.name)
         self._join()
@@ -634,7 +634,7 @@ class KeyScreen(ClusterOrTokenScreen):
             self.hsmctl_app.check(self.cluster)
 
     def _scope(self, listing: Listing) -> KeyScope:
-        """The rows also have the keys that a check has found, but that the listed HSM lacks."""
+        """Return the scope of the rows, which include keys that a check has found but the listed HSM lacks."""
         scope = self._rows.scope or visible_keys(listing).scope
         scope = scope or KeyScope.of(listing.inventory.key_count, (), (), listing.inventory.total_keys)
         kinds = self._rows.kinds

@@ -209,9 +209,9 @@ def cause_lines(reachability: Reachability, paths: ClientPaths, pair: PairResult
     blocks: list[Sequence[Spans]] = []
     deciding = sorted(pair.causes, key=lambda finding: finding is not pair.primary)
     for finding in deciding:
-        blocks.append(_labelled("Cause", _sentence(finding), TextRole.STRONG, room.width))
+        blocks.append(_labelled_lines("Cause", _sentence(finding), TextRole.STRONG, room.width))
         caution, command = reachability.admission(pair) if finding is pair.primary else ("", "")
-        blocks.append(_labelled("Note", caution, TextRole.WARN, room.width))
+        blocks.append(_labelled_lines("Note", caution, TextRole.WARN, room.width))
         blocks.append(_fix(command or finding.fix, room.width))
         if command:
             blocks.append(_fix(finding.fix, room.width, "In AWS"))
@@ -220,11 +220,11 @@ def cause_lines(reachability: Reachability, paths: ClientPaths, pair: PairResult
                 [((" " * _MARGIN, TextRole.PLAIN), *keycap("f", "Copy"), (_helps(paths, pair), TextRole.MUTED))]
             )
     untested = "Not tested. c connects from the client hosts, which also shows firewalls that AWS cannot see."
-    tested = _tested(reachability, pair)
+    tested = _test_result_text(reachability, pair)
     if tested or not deciding:
-        blocks.append(_labelled("Test", tested or untested, TextRole.PLAIN, room.width))
+        blocks.append(_labelled_lines("Test", tested or untested, TextRole.PLAIN, room.width))
     blocks += (
-        _labelled("Note", _sentence(finding), TextRole.PLAIN, room.width)
+        _labelled_lines("Note", _sentence(finding), TextRole.PLAIN, room.width)
         for finding in pair.findings
         if not finding.decides
     )
@@ -254,11 +254,11 @@ def _other_causes(paths: ClientPaths, pair: PairResult) -> Iterable[Sequence[Pai
 def _cause_of(pairs: Sequence[PairResult], width: int) -> Iterator[Spans]:
     if finding := pairs[0].primary:
         yield heading(f"Path to {listed([pair.hsm for pair in pairs], 3)}")
-        yield from _labelled("Cause", _sentence(finding), TextRole.PLAIN, width)
+        yield from _labelled_lines("Cause", _sentence(finding), TextRole.PLAIN, width)
         yield from _fix(finding.fix, width)
 
 
-def _tested(reachability: Reachability, pair: PairResult) -> str:
+def _test_result_text(reachability: Reachability, pair: PairResult) -> str:
     """Return the result of the connection test and what follows from it; empty if there was none."""
     answer = reachability.answer(pair)
     combined = reachability.together(pair)
@@ -307,7 +307,7 @@ def _sentence(finding: NetFinding) -> str:
     return capital(finding.sentence) + ranges
 
 
-def _labelled(label: str, text: str, text_role: TextRole, width: int) -> list[Spans]:
+def _labelled_lines(label: str, text: str, text_role: TextRole, width: int) -> list[Spans]:
     lines: list[Spans] = []
     for line in wrap_text(text, max(20, width - _MARGIN)):
         lines.append(((f" {label:<{_MARGIN - 1}}", TextRole.MUTED), (line, text_role)))
@@ -318,8 +318,8 @@ def _labelled(label: str, text: str, text_role: TextRole, width: int) -> list[Sp
 def _fix(fix: str, width: int, title: str = "Next") -> list[Spans]:
     """Show a fix; a command is wrapped as in a shell."""
     if not begins_with_aws(fix):
-        return _labelled(title, fix, TextRole.ACCENT, width)
-    lines = _labelled(title, fix, TextRole.ACCENT, width - 2)
+        return _labelled_lines(title, fix, TextRole.ACCENT, width)
+    lines = _labelled_lines(title, fix, TextRole.ACCENT, width - 2)
     is_in_quotes = False
     for index, (label, (text, text_role)) in enumerate(lines[:-1]):
         if text.count("'") % 2:

@@ -102,7 +102,7 @@ def _zone(
         title = zone[-min(2, width) :]
 
     def text(paths: ClientPaths) -> str:
-        return " ".join(_searched(reachability, paths.pairs[hsm]) for hsm in hsms if hsm in paths.pairs)
+        return " ".join(_search_text(reachability, paths.pairs[hsm]) for hsm in hsms if hsm in paths.pairs)
 
     def draw(paths: ClientPaths) -> Spans:
         return tuple(span for hsm in hsms for span in _cell(reachability, paths.pairs.get(hsm), chosen_hsm, pitch))
@@ -114,7 +114,7 @@ def _zone(
     return TableColumn(heading=heading_lines, text=text, draw=draw, width=width, sortable=False, saved=saved)
 
 
-def _searched(reachability: Reachability, pair: PairResult) -> str:
+def _search_text(reachability: Reachability, pair: PairResult) -> str:
     code = pair.primary.code if pair.primary else ""
     return f"{reachability.word(pair)} {code}"
 
@@ -245,7 +245,7 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """That of the path that is shown; after a failed test, or on an open path, the step that is due."""
+        """Return the fix of the shown path; after a failed test, or on an open path, the step that is due."""
         pair = self.pair
         if pair and pair.primary:
             _, command = self._reachability.admission(pair)
@@ -319,7 +319,7 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:
-        """Why the network could not be read."""
+        """Return why the network could not be read."""
         return (self._error,) if self._error else ()
 
     def reload(self) -> None:

@@ -105,12 +105,12 @@ class OverviewScreen(ClusterBaseScreen):
 
     @property
     def problem(self) -> Problem | None:
-        """The problem whose explanation is shown: that of the selected HSM or client, or else the worst."""
+        """Return the problem whose explanation is shown: that of the selected HSM or client, or else the worst."""
         return self._problems_panel.table.current
 
     @property
     def selected_id(self) -> str:
-        """The selected HSM or client, the HSM of the selected problem, or the cluster."""
+        """Return the selected HSM or client, the HSM of the selected problem, or the cluster."""
         if name := self._selected_hsm or self._selected_client:
             return name
         if self.problem and self.problem.hsms and self._is_of_selection(self.problem):
@@ -119,12 +119,12 @@ class OverviewScreen(ClusterBaseScreen):
 
     @property
     def data_time(self) -> datetime | None:
-        """When the figures were read."""
+        """Return when the figures were read."""
         return self.fleet.status_read_at or self.fleet.read_at
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         fix = (FIX,) if self.problem else ()
         if needs_initialization(self):
             return *fix, INITIALIZATION, FLEET
@@ -145,7 +145,7 @@ class OverviewScreen(ClusterBaseScreen):
         return ""
 
     def _is_of_selection(self, problem: Problem) -> bool:
-        """Whether it is a problem of the selected HSM or client; any, if the selection is in their list."""
+        """Return whether it is a problem of the selected HSM or client; any, if the selection is in their list."""
         parts = (problem, *problem.consequences)
         if self._part is self._zones:
             return any(self._selected_hsm in (*part.hsms, *part.path.cut_off_hsms) for part in parts)
@@ -162,7 +162,7 @@ class OverviewScreen(ClusterBaseScreen):
         return self.app.size.width >= _ROOMY
 
     def body(self) -> ComposeResult:
-        """Verdict, zones, problems, summaries, events and sessions."""
+        """Lay out the verdict, zones, problems, summaries, events and sessions."""
         yield from (self.verdict, self._zones, self._problems_panel, self._repair_panel)
         with Area(id="summary", classes="row"):
             yield Panel("Clients", self._clients)
@@ -251,7 +251,7 @@ class OverviewScreen(ClusterBaseScreen):
         self.runner.hand_over("sync", EVIDENCE, name)
 
     def describe(self, width: int) -> Description | None:
-        """The selected HSM, or the selected problem in full and the facts of the cluster."""
+        """Describe the selected HSM, or the selected problem in full and the facts of the cluster."""
         for hsm in self.cluster.hsms:
             if hsm.hsm_id == self._selected_hsm:
                 return hsm.hsm_id, hsm_description(self.cluster, hsm, self.fleet, width)
@@ -314,7 +314,7 @@ class OverviewScreen(ClusterBaseScreen):
 
     @on(Table.Moved, "#clients")
     def _client_shown(self) -> None:
-        """The table also says this after a refresh, which must not move the cursor among the problems."""
+        """Follow the selected client. The table reports it after a refresh too, which must not move the cursor."""
         if self._selected_client != self._explained_client:
             self._selection_moved()
 

@@ -106,7 +106,7 @@ def key_holding_lines(row: ComparedKey, check: SyncCheck, width: int, *, whole: 
     judgement = check.judgement
     if judgement is None:
         return []
-    held = _held(row, judgement)
+    held = _holdings(row, judgement)
     usual = frozenset.intersection(*(key.attributes for keys in held for key in keys))
     numbers = {replica.name: number for number, replica in enumerate(check.replicas, 1)}
     holdings = [
@@ -127,16 +127,16 @@ def key_holding_lines(row: ComparedKey, check: SyncCheck, width: int, *, whole: 
 
 def _who(group: Sequence[int], check: SyncCheck, *, whole: bool) -> str:
     if whole or len(group) <= _FEW:
-        return _named(group, check)
-    return _numbered(group, check.noun)
+        return _replica_names(group, check)
+    return _replica_ranges(group, check.noun)
 
 
-def _named(group: Sequence[int], check: SyncCheck) -> str:
+def _replica_names(group: Sequence[int], check: SyncCheck) -> str:
     """Return the numbers and names of the replicas."""
     return ", ".join(f"{number:02}{_TIE}{check.replicas[number - 1].name}" for number in group)
 
 
-def _numbered(group: Sequence[int], noun: str) -> str:
+def _replica_ranges(group: Sequence[int], noun: str) -> str:
     """Return the count of the replicas, and their numbers as ranges."""
     runs: list[list[int]] = []
     for number in group:
@@ -148,7 +148,7 @@ def _numbered(group: Sequence[int], noun: str) -> str:
     return f"{len(group)} {noun}s: {', '.join(ranges)}"
 
 
-def _held(row: ComparedKey, judgement: CheckSummary) -> Sequence[Held]:
+def _holdings(row: ComparedKey, judgement: CheckSummary) -> Sequence[Held]:
     """Return what each replica holds. If all agree, the report keeps nothing, so the first listing is used for all."""
     if row.holdings:
         return row.holdings

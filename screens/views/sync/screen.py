@@ -141,7 +141,7 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def check(self) -> SyncCheck:
-        """The last check; without its results where the open problems are shown instead.
+        """Return the last check; without its results where the open problems are shown instead.
 
         That is so if they are outdated, and if a repair's step has read each HSM: its matrix would change the layout.
         """
@@ -157,12 +157,12 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def data_time(self) -> datetime | None:
-        """When the last complete reading ended."""
+        """Return when the last complete reading ended."""
         return super().check.at
 
     @property
     def selected_id(self) -> str | None:
-        """The name of the selected key or finding."""
+        """Return the name of the selected key or finding."""
         row: Row | None = self.rows.current
         if isinstance(row, Compared):
             if row.finding:
@@ -176,13 +176,13 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """The step that is due, of the selected finding or the worst one."""
+        """Return the step that is due, of the selected finding or the worst one."""
         _, repair = self._repair()
         return repair.due.fix if repair else NO_FIX
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         fold_label = "fold keys" if self._unfolded else "all keys"
         commands = (CHECK, EVIDENCE, ALL_KEYS._replace(label=fold_label), FILTER, _PAST_CHECKS, COMPARE)
         if self.selected_fix.command:
@@ -191,11 +191,11 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Never: a check logs in."""
+        """Never reload unasked, because a check logs in."""
         return False
 
     def body(self) -> ComposeResult:
-        """The verdict; what was compared beside the counts; the evidence beside the next steps."""
+        """Lay out the verdict, the comparison beside the counts, and the evidence beside the next steps."""
         yield self.verdict
         with self._top:
             yield from (self.list_panel, self._hsms_panel)
@@ -223,7 +223,7 @@ class SyncScreen(ClusterOrTokenScreen):
         is_repair = self.has_class("-repair")
         counts = self._count_report()
         hsm_ids = [hsm.hsm_id for hsm in self.cluster.hsms] if self.cluster else []
-        findings = check.coverage or check.judgement or self._stored()
+        findings = check.coverage or check.judgement or self._stored_findings()
         made_from = (findings, counts, hsm_ids, check.waiting_for, check.running, is_repair)
         if made_from != self._rows_made_from:
             self._rows_made_from = made_from
@@ -256,7 +256,7 @@ class SyncScreen(ClusterOrTokenScreen):
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:
-        """Why the last check failed."""
+        """Return why the last check failed."""
         return (self.check.error,) if self.check.error else ()
 
     def reload(self) -> None:
@@ -292,7 +292,7 @@ class SyncScreen(ClusterOrTokenScreen):
         return ()
 
     def _finding_of(self, form: Form) -> CoverageFinding | None:
-        """The selected finding, if the form can take it."""
+        """Return the selected finding, if the form can take it."""
         finding = self._finding()
         dismisses = form.path == ("sync", "dismiss") and form.field("name")
         if finding and finding.kind is EvidenceKind.KEY and (dismisses or form.field("key")):
@@ -316,7 +316,7 @@ class SyncScreen(ClusterOrTokenScreen):
         self.rows.filter_rows(query)
 
     def describe(self, width: int) -> Description | None:
-        """All evidence for the selected row, its next steps, and each HSM."""
+        """Describe the selected row with all its evidence, its next steps, and each HSM."""
         row = self.rows.current
         check = self.check
         room = Size(width, 100)
@@ -378,8 +378,8 @@ class SyncScreen(ClusterOrTokenScreen):
         """Fit the list to the new size."""
         self._fill()
 
-    def _stored(self) -> tuple[CoverageFinding, ...]:
-        """What earlier checks and the status found; it is shown until the cluster is checked here."""
+    def _stored_findings(self) -> tuple[CoverageFinding, ...]:
+        """Return what earlier checks and the status found; it is shown until the cluster is checked here."""
         if self.check.replicas or self.cluster is None:
             return ()
         facts = self.fleet.facts(self.cluster)
@@ -407,7 +407,7 @@ class SyncScreen(ClusterOrTokenScreen):
             if check.coverage:
                 rows = tuple(sync_coverage.compared_rows(check.coverage, unfolded=unfolded))
             else:
-                rows = tuple(map(sync_coverage.finding_row, self._stored()))
+                rows = tuple(map(sync_coverage.finding_row, self._stored_findings()))
             self.rows.show(rows, sync_coverage.COLUMNS)
             lines = 1 + self.rows.counts[1]
             if not self.has_class("-narrow"):  # the counts of the HSMs are beside the list
@@ -470,7 +470,7 @@ class SyncScreen(ClusterOrTokenScreen):
         return ""
 
     def _finding(self, *, first: bool = False) -> CoverageFinding | None:
-        """The finding of the selected row, or of the first one."""
+        """Return the finding of the selected row, or of the first one."""
         if first:
             row = next(iter(self.rows.rows.items), None)
         else:
@@ -481,7 +481,7 @@ class SyncScreen(ClusterOrTokenScreen):
         return row.finding if isinstance(row, Compared) else None
 
     def _repair(self) -> tuple[str, Repair | None]:
-        """The caution and the repair of the selected finding, or else the worst; else of a problem or a hold."""
+        """Return the caution and the repair of the selected finding, or else the worst; else of a problem or a hold."""
         problems = self.fleet.problems.get(self._cluster_id, ())
         check = self.check
         finding = self._finding() or self._finding(first=True)

@@ -126,7 +126,7 @@ def _when(line: TimelineRow) -> str:
     return f"{line.last.at:%m-%d %H:%M:%S}"
 
 
-def _searched(line: TimelineRow) -> str:
+def _search_text(line: TimelineRow) -> str:
     """Return the text that filters search: all events of a group."""
     events = (part for event in line.fold.members for part in event.parts or (event,))
     return "; ".join([line.what, *dict.fromkeys(event.says for event in events)])
@@ -156,7 +156,7 @@ def _drawn_where(line: TimelineRow) -> Spans:
 
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
     TableColumn(heading=("TIME",), text=_when, role=TextRole.MUTED, sort_key=lambda line: line.last.at, width=14),
-    TableColumn(heading=("WHAT",), text=_searched, draw=_what, width=20, fills=True),
+    TableColumn(heading=("WHAT",), text=_search_text, draw=_what, width=20, fills=True),
     TableColumn(heading=("WHO",), text=lambda line: line.last.who.rpartition("/")[2], width=12),
     TableColumn(
         heading=("WHERE",),
@@ -299,7 +299,7 @@ class TimelineScreen(ClusterBaseScreen):
     def _fill(self, timeline: Timeline | None) -> None:
         if timeline:
             self._counts = Counter(event.weight for event in timeline.happenings)
-            self.events.show(list(event_rows([*filter(self._wanted, timeline.happenings)], self._opened)))
+            self.events.show(list(event_rows([*filter(self._is_wanted, timeline.happenings)], self._opened)))
             if self._until:
                 until = f"{timeline.until:%m-%d %H:%M}"
             else:
@@ -317,7 +317,7 @@ class TimelineScreen(ClusterBaseScreen):
             note += f" · e shows {counted(logins, 'session event')}"
         return note
 
-    def _wanted(self, event: TimelineEvent) -> bool:
+    def _is_wanted(self, event: TimelineEvent) -> bool:
         if self._only_alarms:
             return event.weight is Importance.ALARM
         return self._shows_logins or event.weight is not Importance.SESSION
