@@ -1,4 +1,7 @@
-"""Checks of a live lab whose keys change all the time, in an ordinary context, against what was really done to it."""
+"""Checks of a live lab whose keys change all the time, in an ordinary context, against what was really done to it.
+
+Another user's lost key takes up to 40 minutes at any scale.
+"""
 
 import logging
 import time

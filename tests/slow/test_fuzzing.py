@@ -1,4 +1,7 @@
-"""hsmctl's own parsers with inputs that libFuzzer chooses by coverage, a minute for each."""
+"""hsmctl's own parsers with inputs that libFuzzer chooses by coverage, a minute for each.
+
+`tests/support/parsers.py` lists them. Findings stay in `build/fuzz`.
+"""
 
 from __future__ import annotations
 

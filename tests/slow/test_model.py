@@ -1,4 +1,7 @@
-"""Many walks of the model. `-s` prints how often each situation was reached."""
+"""10,000 random faults, checks and changes on two machines, judged by what the HSMs in `tests/support/model` hold.
+
+A failure shows the shortest walk. `-s` prints how often each situation was reached.
+"""
 
 from __future__ import annotations
 
