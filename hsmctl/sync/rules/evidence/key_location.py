@@ -3,6 +3,10 @@
 cloudhsm-cli names the keys that are not on every HSM, CloudWatch counts the keys of each HSM, and each HSM logs the
 keys that it created or deleted. Counts and logs arrive minutes late, gaps in counts can cancel, and copies that AWS
 makes are not logged. So an HSM is certain only after a gap was steady for 15 minutes and has no other explanation.
+
+An HSM's gap is the highest count in the cluster minus its own count of the same minute. There are only candidates if no
+gap is large enough, if counts and logs disagree, or if an HSM is joining, degraded or disconnected. A gap that is too
+large, or older than the key, says nothing about that key.
 """
 
 from __future__ import annotations
