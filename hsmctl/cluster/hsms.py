@@ -90,7 +90,8 @@ class Hsms(Service):
         keep = Counter(hsm_counts(cluster))
         keep.subtract(hsm.zone for hsm in hsms)
         steps = self._removal_steps(cluster, hsms, keep, {}, waivers)
-        title = f"remove {counted(len(hsms), 'HSM')} from {cluster.cluster_id}"
+        target = hsms[0].hsm_id if len(hsms) == 1 else counted(len(hsms), "HSM")
+        title = f"remove {target} from {cluster.cluster_id}"
         return self._plan(title, cluster, steps, leaving=hsms)
 
     def plan_scale(self, cluster: Cluster, wanted: Mapping[str, int], waivers: Waivers) -> Plan:

@@ -180,7 +180,7 @@ async def test_a_cancelled_change_says_so(tmp_path: Path) -> None:
     async with staged(World().hsmctl(folder=tmp_path), (100, 34)) as stage:
         await _armed_at_cluster(stage)
         await stage.enter("remove")
-        await stage.sees("to confirm")
+        await stage.sees(f"Remove {HSMS[0]} from lab", "to confirm")
         await stage.pilot.press("escape")
         await stage.sees("cancelled; nothing was changed")
 
