@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,9 +11,12 @@ from support.net.connectivity import row, scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
 from support.screens.stage import NEVER, staged
 from support.world import World, lab_context
+from support.world_faults import FAULTS, healthy
 
+from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.connection import Connection
+from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
 from hsmctl.net.explain import load
 from hsmctl.net.rules.endpoint import Client
 
@@ -156,6 +160,37 @@ async def test_without_a_client_host_there_is_nobody_to_probe_from() -> None:
     async with staged(connection) as stage:
         await stage.press("n", "c")
         await stage.sees("has no client host")
+
+
+class ProbingHost:
+    """A client host whose connections to the HSMs all end in one way; without an answer it cannot be reached."""
+
+    answer: ProbeAnswer | None = ProbeAnswer.TIMED_OUT
+
+    def connect(self, name, deadline, **_):
+        if self.answer is None:
+            raise Unreachable(name, "no answer", "")
+        return SimpleNamespace(close=lambda: None)
+
+    def probe(self, host, target, deadline):
+        return ProbeResult(target=target, answer=self.answer)
+
+
+@pytest.mark.parametrize("is_blocked_in_aws", [True, False])
+async def test_a_blocked_path_stays_blocked_when_its_test_fails(is_blocked_in_aws: bool, tmp_path) -> None:
+    world = healthy()
+    world.prober = ProbingHost()
+    if is_blocked_in_aws:
+        FAULTS["net-group"](world)
+    async with staged(world.hsmctl(world.context, folder=tmp_path), every=NEVER) as stage:
+        await stage.press("n")
+        await stage.sees("Path app1")
+        for answer in (ProbeAnswer.TIMED_OUT, ProbeAnswer.FAILED, None):
+            world.prober.answer = answer
+            world.clock.sleep(60)
+            await stage.press("c")
+            await stage.settle()
+            assert "app1 cannot reach any of the 3 HSMs" in stage.line("× BLOCKED"), stage.text
 
 
 def _source(client: Client) -> str:
