@@ -169,6 +169,8 @@ def _create(situation: Situation) -> Layout:
     existing = _named(given_name, situation)
     own_secrets = context.conveniences.own_secrets
     authorities = _authorities(context, _ca_tokens(situation))
+    has_roots = bool(context.hardware_roots)
+    roots_usual = "that of the context" if has_roots else "needed to verify the HSM"
     subnets = replace(form["subnets"], hidden=True)
     title = "Finish the cluster"
     about = "Does all that is still missing before applications can use the cluster."
@@ -191,7 +193,7 @@ def _create(situation: Situation) -> Layout:
         )
         roots = [
             replace(
-                form[root], setting="hardware_roots", label=label, hidden=not signs, rare=bool(context.hardware_roots)
+                form[root], setting="hardware_roots", label=label, usual=roots_usual, hidden=not signs, rare=has_roots
             )
             for root, label in (("aws_root", "AWS root"), ("manufacturer_root", "Vendor root"))
         ]

@@ -1,4 +1,4 @@
-"""The forms that take keys out of use and back: rotate, disable, enable and delete."""
+"""The forms that change keys: set attributes, share, rotate, disable, enable and delete."""
 
 from __future__ import annotations
 
@@ -10,12 +10,36 @@ from hsmctl.screens.forms.key_fields import chosen_key, chosen_rows, listed_labe
 
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.text_format import counted
+from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 
 _OLD_KEY = (
     Pick("keep", "Keep it", "it still works, under its label"),
     Pick("disable", "Disable it", "until you enable it again"),
     Pick("rename", "Rename it", "the new key takes its label"),
 )
+
+
+def set_attributes(situation: Situation) -> Layout:
+    """Offer to turn each use of the key on or off. Other attributes can be typed."""
+    form = situation.form
+    key = chosen_key(situation)
+    if key is None or key.identity.object_class not in POSSIBLE_USES:
+        return generated(situation)
+    uses = possible_uses(key.key_type, key.identity.object_class)
+    changes = [f"{name}=false" for name in (*uses, "extractable") if name in key.attributes]
+    changes += [f"{use}=true" for use in uses if use not in key.attributes]
+    attributes = replace(form["attributes"], picks=tuple(map(Pick, changes)), takes_new=True)
+    pair = replace(form["pair"], hidden=len(chosen_rows(situation)[0].halves) == 1)
+    fields = with_the_rest(situation, attributes, pair)
+    return lambda _: replace(form, fields=fields)
+
+
+def share_keys(situation: Situation) -> Layout:
+    """Ask only for the users that get or lose the chosen keys."""
+    if not chosen_rows(situation):
+        return generated(situation)
+    fields = with_the_rest(situation, replace(situation.form["users"], label="Users", help="Names of crypto users."))
+    return lambda _: replace(situation.form, fields=fields)
 
 
 def rotate_key(situation: Situation) -> Layout:

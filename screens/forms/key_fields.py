@@ -20,7 +20,7 @@ from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris, pair_uri
 
 _ONLY_IN_A_CLUSTER = ("cluster", "share_with", "use_quorum", "manage_quorum", "bundle")
 _MOST_SHORTENED = 20
-"""Of more keys, the command line that a form shows is cut anyway."""
+"""Of more keys, the command line has the URIs: each label is compared with all keys."""
 
 
 def chosen_rows(situation: Situation) -> list[KeyRow]:

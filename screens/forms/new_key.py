@@ -1,12 +1,13 @@
-"""The forms that put a new key on a token: generate and import."""
+"""The forms that make a new key: generate, derive and import."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
 
+from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Situation
-from hsmctl.screens.forms.key_fields import listed_labels, new_label, with_the_rest
+from hsmctl.screens.forms.key_fields import chosen_key, file_stem, listed_labels, new_label, output_file, with_the_rest
 from hsmctl.screens.state.file_lookups import FILES
 
 from hsmctl.app.form_choices import narrowed
@@ -14,7 +15,7 @@ from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.key.io.file_formats import Content, file_parts
-from hsmctl.token.rules.key import KeyKind
+from hsmctl.token.rules.key import KeyKind, ObjectClass
 from hsmctl.token.rules.mechanism import MAKES
 
 _TOKEN_SECONDS = 5.0
@@ -33,6 +34,7 @@ _RAW_KINDS = (
     Pick("ed25519", "Ed25519"),
     Pick("x25519", "X25519"),
 )
+_RESULTS = (Pick("key", "A new key"), Pick("file", "An unencrypted file"))
 _OBJECTS = (
     Pick("auto", "All"),
     Pick("private", "Private key"),
@@ -82,6 +84,38 @@ def _token_kinds(situation: Situation) -> list[KeyKind]:
     except HsmctlError:  # the command names the cause
         return []
     return [kind for kind, mechanisms in MAKES.items() if any(map(facts.offers, mechanisms))]
+
+
+def derive_secret(situation: Situation) -> Layout:
+    """Ask for what the key's own method needs: HKDF for a secret key, ECDH for a private one."""
+    key = chosen_key(situation)
+    if key is None or situation.typed:
+        return generated(situation)
+    taken = listed_labels(situation)
+    is_ecdh = key.identity.object_class is not ObjectClass.SECRET
+    about = "Derives a secret from this key with HKDF."
+    if is_ecdh:
+        about = "Agrees on a secret with ECDH, and saves it unencrypted."
+    peer_help = "A file with the other party's public key."
+    lab = situation.connection.context.conveniences.hsms_are_tokens
+
+    def layout(values: FieldValues) -> Form:
+        form = narrowed(situation.form, values, situation.cluster, lab=lab)
+        is_for_file = is_ecdh or first(values, "result") == "file"
+        out = output_file(situation, values, file_stem(key), ".secret")
+        fields = with_the_rest(
+            situation,
+            replace(form["peer"], label="Public key", help=peer_help, required=True, hidden=not is_ecdh),
+            replace(form["hkdf"], label="Hash", help="", suggested="sha256", hidden=is_ecdh),
+            *(replace(form[name], hidden=is_ecdh) for name in ("info", "bits", "salt")),
+            Field(name="result", label="Result", hidden=is_ecdh).choosing(_RESULTS),
+            replace(out, required=True, hidden=not is_for_file),
+            replace(new_label(form["label"], f"{key.identity}-derived", taken, values), help="", hidden=is_for_file),
+            *(replace(form[name], hidden=is_for_file) for name in ("kind", "key_id", "purpose")),
+        )
+        return replace(form, help=about, fields=fields)
+
+    return layout
 
 
 def import_key(situation: Situation) -> Layout:

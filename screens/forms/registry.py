@@ -10,13 +10,13 @@ from hsmctl.screens.forms.cluster import add_hsm, cluster_up
 from hsmctl.screens.forms.compare import compare
 from hsmctl.screens.forms.generated import generated
 from hsmctl.screens.forms.job import Job, Situation, with_typed_fields
-from hsmctl.screens.forms.key_change import delete_keys, disable_or_enable_keys, rotate_key
+from hsmctl.screens.forms.key_change import delete_keys, disable_or_enable_keys, rotate_key, set_attributes, share_keys
 from hsmctl.screens.forms.key_fields import with_short_names
 from hsmctl.screens.forms.key_lint import with_lint_remarks
 from hsmctl.screens.forms.key_output import cipher, with_suggested_file
 from hsmctl.screens.forms.key_use import request_certificate, sign, verify
 from hsmctl.screens.forms.key_wrap import unwrap_key, wrap_key
-from hsmctl.screens.forms.new_key import generate_key, import_key
+from hsmctl.screens.forms.new_key import derive_secret, generate_key, import_key
 from hsmctl.screens.forms.picks import with_picks
 from hsmctl.screens.state.form_wording import with_fields_named
 
@@ -29,6 +29,7 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("key", "csr"): request_certificate,
     ("key", "decrypt"): cipher,
     ("key", "delete"): delete_keys,
+    ("key", "derive"): derive_secret,
     ("key", "disable"): disable_or_enable_keys,
     ("key", "enable"): disable_or_enable_keys,
     ("key", "encrypt"): cipher,
@@ -38,7 +39,10 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("key", "issue"): with_suggested_file,
     ("key", "rotate"): rotate_key,
     ("key", "selfsign"): request_certificate,
+    ("key", "set"): set_attributes,
+    ("key", "share"): share_keys,
     ("key", "sign"): sign,
+    ("key", "unshare"): share_keys,
     ("key", "unwrap"): unwrap_key,
     ("key", "verify"): verify,
     ("key", "wrap"): wrap_key,

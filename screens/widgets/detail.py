@@ -39,6 +39,8 @@ class Detail(Widget):
         self._painter = SpanPainter(self)
         self.top = 0
         """Number of lines scrolled out of sight."""
+        self.scroll_keys = ("[", "]") if id == "detail" else None
+        """The keys that scroll it up and down, if there are any."""
 
     def draw(self, lines: Callable[[Size], Iterable[Spans]]) -> None:
         """Show the lines that `lines` makes for the widget's size, now and after each resize."""
@@ -76,20 +78,21 @@ class Detail(Widget):
         self.scroll_lines(-2)
 
     def _visible(self, size: Size) -> Sequence[Spans]:
-        """Return the lines that fit. In the pane that keys scroll, the last line counts the others."""
+        """Return the lines that fit. In a pane that keys scroll, the last line counts the others."""
         lines = tuple(self._lines(size))
-        has_counter = self.id == "detail" and len(lines) > size.height > 1
+        keys = self.scroll_keys if len(lines) > size.height > 1 else None
         room = size.height
-        if has_counter:
+        if keys:
             room -= 1
         self.top = max(0, min(self.top, len(lines) - room))
         visible = lines[self.top : self.top + room]
-        if not has_counter:
+        if not keys:
             return visible
+        up_key, down_key = keys
         if lines_below := len(lines) - self.top - room:
-            counter = f"{counted(lines_below, 'more line')}: ] scrolls down"
+            counter = f"{counted(lines_below, 'more line')}: {down_key} scrolls down"
         else:
-            counter = "[ scrolls up"
+            counter = f"{up_key} scrolls up"
         return (*visible, ((f" … {counter}", TextRole.MUTED),))
 
     def refresh(self, *regions: Region, repaint: bool = True, layout: bool = False, recompose: bool = False) -> Self:

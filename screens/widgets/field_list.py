@@ -347,7 +347,7 @@ def _options(field: Field, value: str) -> list[Option]:
         choices.insert(0, "")
     if value:
         choices.append(value)
-    has_default = bool(field.option and field.default)
+    has_default = bool(field.option and field.default) and field.preset == field.default
     return [
         Option(choice, *choice_words(field, choice), has_default and choice == field.default)
         for choice in dict.fromkeys(choices)

@@ -36,8 +36,6 @@ if TYPE_CHECKING:
 FORM_SECONDS = 300.0
 """Time limit for the window, including the time to type a password. After it, the command continues in the background.
 """
-_COMMAND_LINES = 7
-"""Enough for every form that is filled in by hand; a long list of marked keys is cut."""
 
 
 class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
@@ -51,6 +49,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         Binding("escape", "leave", "cancel", show=False),
         Binding("down,right", "app.focus_next", "next field", show=False),
         Binding("up,left", "app.focus_previous", "previous field", show=False),
+        Binding("pagedown", "page(1)", "scroll the shell command down", show=False, priority=True),
+        Binding("pageup", "page(-1)", "scroll the shell command up", show=False, priority=True),
         Binding("ctrl+j", "send", "run the command", show=False, priority=True),
     ]
 
@@ -93,6 +93,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         self._outcome = Static(classes="outcome")
         self._help = Static(classes="help")
         self._line = Detail(classes="line")
+        self._line.scroll_keys = ("pgup", "pgdn")
         self._message = Static(classes="wrong")
         verb = self._fields.form.title.split()[0]
         if form.plans:
@@ -148,6 +149,10 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             self._fields.take_pick()
             self.add_class(COVER, update=False)
             self.send()
+
+    def action_page(self, by: int) -> None:
+        """Scroll a shell command that would leave no room for the fields."""
+        self._line.scroll_lines(by * (self._line.size.height - 1))
 
     def action_leave(self) -> None:
         """Close the window. A running command continues; typed text is dropped only if escape is pressed twice."""
@@ -234,4 +239,4 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         self._show_line((("$ ", TextRole.MUTED), (line, TextRole.ACCENT)))
 
     def _show_line(self, spans: Spans) -> None:
-        self._line.draw(lambda room: wrap_spans(spans, room.width, _COMMAND_LINES))
+        self._line.draw(lambda room: wrap_spans(spans, room.width))

@@ -17,3 +17,14 @@ async def test_the_field_with_the_cursor_is_never_behind_the_help_and_the_button
         await stage.press(*["down"] * 15)
         await stage.settle()
         assert stage.app.focused.region.bottom <= stage.app.screen.query_one(".foot").region.y
+
+
+async def test_a_long_command_line_scrolls_to_its_end_and_leaves_the_field_in_sight() -> None:
+    reason = Field(name="reason", label="Reason", option="--reason")
+    form = Form(path=("key", "delete"), title="Delete", help="", fields=(reason,), changes=True, plans=True)
+    async with opened() as stage:
+        typed = {"reason": ("unused " * 150,)}
+        stage.app.push_screen(FormWindow(form, {}, lambda _: FormAnswer(), typed=typed))
+        await stage.sees("Reason", "$ hsmctl key delete", "pgdn scrolls down")
+        await stage.press("pagedown")
+        await stage.sees("Reason", "'", "pgup scrolls up")

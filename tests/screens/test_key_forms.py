@@ -278,3 +278,27 @@ def test_a_message_names_the_field_in_the_place_of_an_option_or_a_setting(comman
     connection = World().hsmctl(replace(aws_context(), subnets=("subnet-1",)))
     form = settled(layout_for(Situation(form=forms.form(command.split()), connection=connection)), {})
     assert error_in_form(UsageError("refused", "", hint), form) == f"refused · {shown}"
+
+
+def test_a_private_key_derives_with_the_public_key_of_a_peer():
+    assert _filled_in("derive", "EC", peer="a.pem")[1] == "web-09 --peer a.pem --out web-09.secret"
+    with pytest.raises(UsageError, match="Public key: a value is required"):
+        _filled_in("derive", "EC")
+
+
+@pytest.mark.parametrize(("result", "option"), [("key", "--label web-09-derived"), ("file", "--out web-09.secret")])
+def test_a_secret_key_derives_either_a_key_or_a_file(result, option):
+    _, line = _filled_in("derive", "GENERIC", object_class=ObjectClass.SECRET, result=result)
+    assert line == f"web-09 --hkdf sha256 {option}"
+
+
+def test_set_offers_only_what_fits_the_key():
+    form, _ = _filled_in("set", "EC", attributes="id=01")
+    assert [pick.value for pick in form["attributes"].picks] == ["sign=true", "derive=true"]
+    assert form["pair"].hidden
+
+
+@pytest.mark.parametrize("verb", ["share", "unshare"])
+def test_sharing_asks_only_for_the_users(verb):
+    form, _ = _filled_in(verb, users="bob")
+    assert [field.label for field in form.shown if not field.rare] == ["Users"]
