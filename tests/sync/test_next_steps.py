@@ -18,6 +18,7 @@ from hsmctl.status.rules.causes import during_repairs
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
 from hsmctl.sync.rules.situation import READING_FAILED, EarlierActions, Purchase
 
@@ -124,6 +125,24 @@ def test_the_faulty_hsm_stays_found_while_the_counts_cannot_name_it():
     unnamed = replace(current_finding(problem, cluster), hsms=(), holders=())
     (continued,) = with_earlier_looks([unnamed], [problem], cluster, NOW)
     assert rows(found(continued), hsms=cluster.hsms) == "✓✓✓✓●---"
+
+
+@pytest.mark.parametrize(
+    ("hsms", "holders", "is_named"),
+    [((GOOD, FAULTY, NEW), (), True), ((GOOD, NEW), (), False), ((GOOD, FAULTY, NEW), (FAULTY.hsm_id,), False)],
+)
+def test_the_sentence_keeps_the_suspect_unless_it_is_gone_or_has_the_key(hsms, holders, is_named):
+    cluster = replace(three_hsms(), hsms=hsms)
+    (problem,) = open_problems([missing()], cluster, NOW)
+    unnamed = replace(
+        current_finding(problem, cluster),
+        severity=EvidenceSeverity.DRIFT,
+        headline=NO_SUSPECT,
+        hsms=(),
+        holders=holders,
+    )
+    (continued,) = with_earlier_looks([unnamed], [problem], cluster, NOW)
+    assert (FAULTY.hsm_id in continued.sentence) is is_named
 
 
 def test_a_step_that_was_left_out_has_no_tick():

@@ -21,7 +21,9 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     NextStep,
     StepAction,
     minute,
+    some_hsms,
 )
+from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import is_kept
 from hsmctl.sync.rules.evidence.stored_findings import from_details
@@ -91,8 +93,19 @@ def _continued(
         since = min(since, earlier.since)
     finding = replace(finding, since=since, first_hsms=earlier.first_hsms or _hsm_ids(cluster))
     if not finding.hsms:
-        finding = replace(finding, named_before=earlier.hsms or earlier.named_before)
+        finding = _with_earlier_suspects(finding, earlier.hsms or earlier.named_before, cluster)
     return _with_reading(finding, problem, cluster)
+
+
+def _with_earlier_suspects(finding: CoverageFinding, named_ids: tuple[str, ...], cluster: Cluster) -> CoverageFinding:
+    """Keep naming the suspected HSMs while the counts cannot, as when a new HSM has none yet."""
+    finding = replace(finding, named_before=named_ids)
+    suspects = [hsm_id for hsm_id in _hsm_ids(cluster) if hsm_id in named_ids and hsm_id not in finding.holders]
+    if not suspects:
+        return finding
+    suspicion = f"an earlier check pointed to {some_hsms(suspects)}"
+    says = finding.says.replace(NO_SUSPECT, suspicion)
+    return replace(finding, says=says, headline=finding.headline.replace(NO_SUSPECT, suspicion))
 
 
 def _hsm_ids(cluster: Cluster) -> tuple[str, ...]:

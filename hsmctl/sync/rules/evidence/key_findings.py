@@ -28,6 +28,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING, KeyLocation, KeyLocator
 
+NO_SUSPECT = "the evidence does not show which one lacks it"
 _MATERIAL = frozenset(
     {"check-value", "modulus", "public-exponent", "ec-point", "curve", "key-type", "class", "key-length-bytes"}
 )
@@ -173,7 +174,7 @@ def _where_missing(location: KeyLocation) -> str:
         return f"is missing, probably on {hsms}"
     if location.candidates:
         return f"is not on every HSM (candidates: {some_hsms(location.candidates)})"
-    return "is not on every HSM (the evidence does not show which one lacks it)"
+    return f"is not on every HSM ({NO_SUSPECT})"
 
 
 def _conclusion(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
