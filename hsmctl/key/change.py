@@ -431,9 +431,11 @@ class KeyChange(Service):
         why = "this machine has no record that it was disabled"
         problem = f"{name} must be disabled for {days} first"
         fix = waive("--now", "add") + ", or first: " + disable
+        still_disabled = not key.attributes & {*USES}
+        if still_disabled:
+            fix = "it has no uses left; delete it from the machine that disabled it, or " + waive("--now", "add")
         if disabled:
             since = f"since {disabled.at:%Y-%m-%d %H:%M} UTC"
-            still_disabled = not key.attributes & {*USES}
             if still_disabled and self.clock.now() - disabled.at >= QUARANTINE:
                 return replace(passed, why=since)
             why = "it was enabled again"

@@ -13,6 +13,7 @@ from hsmctl.token.rules.cloudhsm import PKCS1_IN_FIPS
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_purpose import USES, attributes_for, purposes_of
 from hsmctl.token.rules.mechanism import GENERATES, MAKES, Mechanism, TokenFacts, explain_missing
+from hsmctl.token.rules.pkcs11_uri import uri_to_type
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import explain_unsupported
 
@@ -88,6 +89,9 @@ def _check_label(token: Token, mechanism: Mechanism) -> None:
 def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> _Cause | None:
     if ckr == "CKR_KEY_FUNCTION_NOT_PERMITTED" and use not in key.attributes:
         uses = ", ".join(name for name in USES if name in key.attributes)
+        if not uses and use == "verify" and key.identity.object_class is ObjectClass.PUBLIC:
+            allow = Command("key set", uri_to_type(key.identity), "verify=true", cluster=SAME_CLUSTER)
+            return "the public key has no permission to verify", "allow it: " + allow
         if not uses:
             return (
                 f"the key has no permission to {use}, or for any other use",

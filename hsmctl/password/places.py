@@ -70,7 +70,7 @@ class PasswordPlaces(Service):
             user=user,
             place=real_place(source_text(source)),
             name_place=self.own_place_command(cluster, user),
-            shared_with=(*readers, *self._contexts_elsewhere(user, source)),
+            shared_with=(*readers, *self._contexts_elsewhere(user, _identity(source))),
             is_restored=bool(cluster.source_backup_id),
             change=self.use(ReplacedPasswords).last_change(cluster.cluster_id, user),
         )
@@ -83,7 +83,7 @@ class PasswordPlaces(Service):
         """The clusters whose password the source may hold: its readers that have the user, or those it was set on."""
         readers = self.readers(cluster, user, source)
         owners = [_title(other) for other in readers if self._may_have_user(other, user)]
-        owners += self._contexts_elsewhere(user, source)
+        owners += self._contexts_elsewhere(user, _identity(source))
         set_on = self._clusters_set_from(self.use(Passwords).place_of(source, user))
         if owners or cluster.cluster_id in set_on:
             return owners
@@ -188,6 +188,10 @@ class PasswordPlaces(Service):
         if readers:
             why = some([reader.cluster_id for reader in readers])
             fix = "copy the password to a place of its own, and name that: " + self.own_place_command(readers[0], user)
+            context_names = self._contexts_reading(readers[0], user, place)
+            if self.context.name not in context_names:
+                why += f", in the context {context_names[0]}"
+                fix = f"copy the password to a place of its own, and name that in the context {context_names[0]}"
         return Precondition(
             what=f"no other cluster reads the password of {user} from {where}",
             problem=f"another cluster reads the password of {user} from {where}",
@@ -195,6 +199,14 @@ class PasswordPlaces(Service):
             why=why,
             fix=fix,
         )
+
+    def replacement_warnings(self, user: str, place: str) -> Iterator[str]:
+        """A warning for each context that reads a place for clusters which `sole_use` cannot see."""
+        for title in self._contexts_elsewhere(user, place):
+            yield (
+                f"{title} also reads {self.use(Passwords).says(place, user)}, for another region or account; its"
+                " clusters keep the old password and will refuse the new one. To avoid that, add --sink WHERE"
+            )
 
     def check_sink(self, cluster: Cluster, user: str, sink: str) -> None:
         """Refuse a typed place from which the context reads the password of another user, for any of its clusters.
@@ -247,13 +259,13 @@ class PasswordPlaces(Service):
         operations = self.use(Passwords).operations_that_set(place)
         return {operation.found.get("cluster_id", "") for operation in operations} - {""}
 
-    def _contexts_elsewhere(self, user: str, source: Source | None) -> list[str]:
-        """The contexts of other regions or accounts that name the same source, whose clusters cannot be listed here."""
+    def _contexts_elsewhere(self, user: str, place: str) -> list[str]:
+        """The contexts of other regions or accounts that name the same place, whose clusters cannot be listed here."""
         titles = []
         for context in self._other_contexts():
             home = Location(context.region, context.account_id)
-            places = {place for variant in every_variant(context) for place in _places(variant, user)}
-            if home.differs_from(self.use(Passwords).home) and self._is_among(_identity(source), places, home):
+            places = {named for variant in every_variant(context) for named in _places(variant, user)}
+            if home.differs_from(self.use(Passwords).home) and self._is_among(place, places, home):
                 titles.append(f"the context {context.name}")
         return titles
 
@@ -263,16 +275,28 @@ class PasswordPlaces(Service):
         return any(is_same_place(real_place(place), home, other, their_home or home) for other in places)
 
     def _readers_of(self, cluster: Cluster, user: str, place: str) -> list[Cluster]:
-        """The other clusters for which this context, or one that lists them, reads the user's password there."""
-        readers = []
-        for other in self._other_clusters(cluster):
-            contexts = [context for context in self._other_contexts() if other.cluster_id in context.clusters]
-            if not self.context.clusters or other.cluster_id in self.context.clusters:
-                contexts.append(self.context)
-            settings = (for_cluster(context, other.cluster_id, other.name) for context in contexts)
-            if any(self._is_among(place, _places(context, user, other.cluster_id)) for context in settings):
-                readers.append(other)
-        return readers
+        """The other clusters for which any context reads the user's password there."""
+        return [other for other in self._other_clusters(cluster) if self._contexts_reading(other, user, place)]
+
+    def _contexts_reading(self, cluster: Cluster, user: str, place: str) -> list[str]:
+        """The names of the contexts that read the password of a cluster's user there, this context first."""
+        names = []
+        for context in (self.context, *self._other_contexts()):
+            if not self._includes(context, cluster):
+                continue
+            settings = for_cluster(context, cluster.cluster_id, cluster.name)
+            if self._is_among(place, _places(settings, user, cluster.cluster_id)):
+                names.append(context.name)
+        return names
+
+    def _includes(self, context: Context, cluster: Cluster) -> bool:
+        """Whether a cluster of this region belongs to a context; one that lists none has all of its account."""
+        if context.clusters:
+            return cluster.cluster_id in context.clusters
+        if Location(context.region, context.account_id).differs_from(self.use(Passwords).home):
+            return False
+        has_same_account = bool(context.account_id) and context.account_id == self.context.account_id
+        return has_same_account or context.profile == self.context.profile
 
     def _other_clusters(self, cluster: Cluster) -> list[Cluster]:
         """The other clusters of the region that have users."""

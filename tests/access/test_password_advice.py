@@ -13,7 +13,7 @@ import pytest
 from support.command_run import Ran, hsmctl
 from support.host.memory_clients import ADMIN_PASSWORD, MemoryCluster, MemoryConsole, MemoryConsoles, Stored
 from support.state.memory_history import MemoryHistory
-from support.world import CLUSTER, HSMS, FakePlane, World, three_hsms
+from support.world import ACCOUNT, CLUSTER, HSMS, FakePlane, World, three_hsms
 
 from hsmctl.app.setup.dialog import Answers
 from hsmctl.app.setup.draft import Conversation, Draft
@@ -356,3 +356,28 @@ def test_doctor_lets_copies_share_their_places(account: Account) -> None:
     for cluster in list(account.plane.held.values()):
         account.plane.held[cluster.cluster_id] = replace(cluster, certificates=Certificates(cluster="the same"))
     assert shared_places(account) == []
+
+
+def change_beside_context(account: Account, monkeypatch, settings: str) -> Ran:
+    """Change the password on staging, the only cluster of prod, while a second context names the same file."""
+    own = CONFIG.replace("[context.prod]", f'[context.prod]\nclusters = ["{STAGING}"]\naccount_id = "{ACCOUNT}"')
+    own = own.replace(f'[context.prod.cluster.{CLUSTER}]\nclients = ["app1"]\n', "")
+    account.store("config.toml", f'{own}[context.other]\npasswords.billing = {{ file = "billing" }}\n{settings}')
+    monkeypatch.setenv("HSMCTL_CONFIG", str(account.folder / "config.toml"))
+    return account.run(f"user change-password billing --cluster {STAGING}")
+
+
+@pytest.mark.parametrize("settings", ['region = "us-east-1"', f'profile = "audit"\naccount_id = "{ACCOUNT}"'])
+def test_a_context_that_lists_no_clusters_keeps_its_password(account: Account, monkeypatch, settings: str) -> None:
+    ran = change_beside_context(account, monkeypatch, settings)
+    assert f"{CLUSTER}, in the context other" in ran.err
+    assert (account.folder / "billing").read_text() == OF_ORDERS
+
+
+@pytest.mark.parametrize("settings", ['region = "eu-west-1"', 'profile = "dev"', f'clusters = ["{STAGING}"]'])
+def test_a_context_without_the_other_cluster_holds_up_no_change(account: Account, monkeypatch, settings: str) -> None:
+    assert change_beside_context(account, monkeypatch, settings).code == ExitCode.OK
+
+
+def test_a_change_warns_of_a_reader_in_another_region(account: Account, monkeypatch) -> None:
+    assert "the context other also reads" in change_beside_context(account, monkeypatch, 'region = "eu-west-1"').err

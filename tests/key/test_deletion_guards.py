@@ -97,6 +97,13 @@ def test_a_key_without_uses_that_was_never_disabled_here_is_not_deleted(tmp_path
     assert "no permitted uses are left" in world.key("disable", "data").err
 
 
+def test_a_key_that_another_machine_disabled_is_not_to_be_disabled_again(tmp_path):
+    world = OneToken(tmp_path, aes("data"))
+    world.change("disable", "data")
+    world.journal.written.clear()
+    assert "from the machine that disabled it, or add --now" in world.key("delete", "data", "--dry-run").out
+
+
 def test_the_week_of_a_key_does_not_count_for_another_value_under_its_name(tmp_path):
     world = OneToken(tmp_path, aes("data"))
     world.change("disable", "data")

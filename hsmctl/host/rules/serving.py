@@ -113,7 +113,7 @@ def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotSer
     stranded_hosts = [name for name, verdict in hosts if verdict.is_stranded]
     if not hsm_addresses(cluster):
         reasons.insert(0, "it has no HSM")
-        hint: str = Command("hsm add", cluster=cluster_id)
+        hint: str = Command("hsm add", cluster=cluster_id, options={"--update-clients": True})
     elif stranded_hosts:
         hint = Command("client configure", *stranded_hosts, cluster=cluster_id)
     elif unused_hosts:
