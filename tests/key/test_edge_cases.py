@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
+import shlex
 from pathlib import Path
 
 import pytest
@@ -231,3 +232,15 @@ def test_ecdh(world):
 )
 def test_a_refusal_names_its_cause(world, line, code, says):
     assert is_refused(world, line, base64.b64encode(SECRET), code, says)
+
+
+def test_the_advice_for_a_public_key_without_uses_lets_it_verify(world):
+    """cloudhsm-cli makes such a pair if it is given only the attributes of the private key."""
+    Path("in").write_bytes(MESSAGE)
+    world.key("generate EC --label root --for ca")
+    world.key("set pkcs11:object=root;type=public verify=false")
+    world.key("sign root in --out root.sig")
+    verify = ("key", "verify", "root", "in", "--signature", "root.sig")
+    advice = world.run(*verify).err.partition("allow it: hsmctl ")[2].splitlines()[0]
+    world.ok(*shlex.split(advice))
+    assert world.run(*verify).code == ExitCode.OK

@@ -139,10 +139,6 @@ class Administration:
         self.policies = policies
         self.on_policy_change()
 
-    def count_objects(self, user: str) -> int:
-        """The number of objects that a user owns."""
-        return self.node.count_objects(user)
-
     def log_user_change(self, what: str, user: User) -> None:
         """Record a change of a user in the audit log."""
         self.node.send_event({"event": "user", "what": what, "user": user.name, "role": user.role})

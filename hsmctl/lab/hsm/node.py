@@ -104,6 +104,18 @@ class Node:
             return sum(1 for _ in object_files(self.folder.tokens / user))
         return 0
 
+    def count_owned(self, user: str) -> int:
+        """The number of objects that a user owns; its token also has a copy of each key that is shared with it."""
+        with self.lock:
+            return self.count_objects(user) - sum(user in key.sharers for key in self.keyring.visible(user))
+
+    def end_sharing(self, user: str) -> None:
+        """Take the shared keys from a user who is deleted. What becomes of them on AWS is UNCONFIRMED."""
+        with self.lock:
+            for key in self.keyring.visible(user):
+                self.keyring.unshare(key, user)
+            self.lock.look_again()
+
     def add_token(self, user: str, reopeners: Iterable[Callable[[], None]]) -> None:
         """Create an empty token for a user; no connection may be in the middle of a request.
 

@@ -108,8 +108,9 @@ def _delete(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer
     hsm.approve(client, ProtectedService.USER, args)
     if hsm.is_logged_in(user.name):
         raise Refused("", "User is logged in and can not be deleted")
-    if user.role is UserRole.CRYPTO_USER and hsm.count_objects(user.name):  # admins own no keys
+    if user.role is UserRole.CRYPTO_USER and hsm.node.count_owned(user.name):  # admins own no keys
         raise Refused("", "User owns keys and can not be deleted")
+    hsm.node.end_sharing(user.name)
     hsm.users.remove(user.name)
     hsm.log_user_change("delete user", user)
     return {}

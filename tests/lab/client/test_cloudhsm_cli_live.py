@@ -148,6 +148,12 @@ def test_key_commands_apply_to_all_hsms(host: EmulatedHost) -> None:
     expected = {"lonely", "new", "page-00", *(f"page-{number:02d}" for number in range(3, 11))}
     assert labels == [expected, expected]
 
+    guest = ("--username", "guest", "--role", "crypto-user")
+    host.run("user", "create", *guest, "--password", PASSWORD)
+    host.run("key", "share", "--filter", "attr.label=page-00", *guest, env=OPS)
+    host.run("user", "delete", *guest)  # a shared key is not its own
+    assert host.run("key", "list", "--verbose", env=bob)["matched_keys"] == [seen]
+
 
 def test_pairs_sign_and_wrapped_keys_come_back(host: EmulatedHost, tmp_path: Path) -> None:
     pair = ("--public-label", "pub", "--private-label", "priv", "--private-attributes", "sign=true")

@@ -52,7 +52,10 @@ class FakeNode:
         self.owned: dict[str, int] = {}
         self.send_event: Callable[[Mapping[str, object]], None] = self.events.append
 
-    def count_objects(self, user: str) -> int:
+    def end_sharing(self, user: str) -> None:
+        """No key is shared here."""
+
+    def count_owned(self, user: str) -> int:
         return self.owned.get(user, 0)
 
     def add_token(self, user: str, _: object) -> None:
