@@ -25,7 +25,7 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import check_password
 from hsmctl.password.io.storage import PasswordStorage, password_storage
-from hsmctl.password.rules.same_place import Location, is_same_place
+from hsmctl.password.same_place import Location, is_same_place
 
 PASSWORD_LENGTH = 24
 """CloudHSM allows 8 to 32 characters; a colon is not possible, because PKCS#11 logins use it as separator."""

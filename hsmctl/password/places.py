@@ -28,8 +28,8 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.user import KMS_USER, Role
 from hsmctl.password.history import ReplacedPasswords, real_place, source_text
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
-from hsmctl.password.rules.same_place import Location, is_same_place
 from hsmctl.password.rules.stored_password import StoredPassword
+from hsmctl.password.same_place import Location, is_same_place
 
 _WITHOUT_USERS = (
     ClusterState.CREATE_IN_PROGRESS,

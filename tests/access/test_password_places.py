@@ -2,7 +2,7 @@
 
 import pytest
 
-from hsmctl.password.rules.same_place import Location, is_same_place
+from hsmctl.password.same_place import Location, is_same_place
 
 HOME = Location("us-east-1", "111122223333")
 SECRET = "secretsmanager:arn:aws:secretsmanager:us-east-1:111122223333:secret:"

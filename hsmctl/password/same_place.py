@@ -14,10 +14,10 @@ _RANDOM_END = re.compile(r"-[A-Za-z0-9]{6}$")
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """Says where a secret is, or where a name is looked up. What is unknown is empty."""
+    """Says where a secret is, or where a name is looked up. What is unknown is None."""
 
-    region: str = ""
-    account: str = ""
+    region: str | None = None
+    account: str | None = None
 
     def differs_from(self, other: Location) -> bool:
         """Return whether the two locations are known to differ."""
