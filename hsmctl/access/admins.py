@@ -83,11 +83,11 @@ class Admins(Service):
             yield console, session
 
     def secrets(self, step: Step, _: Operation, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
-        """What the step's admin may have to type to log in."""
+        """Return what the step's admin may have to type to log in."""
         return self.login_secrets(AdminAccess.of(step.inputs), role)
 
     def login_secrets(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
-        """The passphrase of the admin's MFA key, and the password unless it is stored."""
+        """Yield the passphrase of the admin's MFA key, and the password unless it is stored."""
 
         def log_in() -> None:
             with self.logged_in(access, role):
@@ -100,7 +100,7 @@ class Admins(Service):
             yield StepSecret(read=partial(self.password, access), test=log_in)
 
     def key_secret(self, place: str) -> StepSecret:
-        """The passphrase or PIN of a key for MFA or approvals."""
+        """Return the passphrase or PIN of a key for MFA or approvals."""
         return StepSecret(read=partial(self.signing_key, place))
 
     def signing_key(self, place: str) -> SigningKey:
@@ -111,7 +111,7 @@ class Admins(Service):
         return self.use(SigningKeyOpener).open(place, lambda: self.connection.asked(prompt, None))
 
     def password(self, access: AdminAccess) -> Secret:
-        """The password that the admin logs in with."""
+        """Return the password that the admin logs in with."""
         if access.admin_sink:
             return self.use(Passwords).saved(access.admin_sink, access.admin, access.cluster_id)
         return self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
@@ -146,7 +146,7 @@ class AdminPlans(Service):
         effects: ChangeEffects,
         warnings: tuple[str, ...] = (),
     ) -> Plan:
-        """A plan with the preconditions that its effects need."""
+        """Return a plan with the preconditions that its effects need."""
         return Plan(
             title=title,
             region=cluster.region,

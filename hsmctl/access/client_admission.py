@@ -135,7 +135,7 @@ class ClientAdmissions(Service):
         return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
 
     def _sort_rules(self, cluster: Cluster, host: str) -> tuple[list[InboundRule], list[str]]:
-        """The host's rules that can be taken back, and why each of its other rules stays."""
+        """Return the host's rules that can be taken back, and why each of its other rules stays."""
         admissions = self.use(Admissions)
         rules = self.use(AwsClusterGroups).inbound(cluster)
         origins = admissions.origins(host)
@@ -183,7 +183,7 @@ class ClientAdmissions(Service):
         )
 
     def _obstacles(self, cluster: Cluster, host: str) -> tuple[list[NetFinding], str]:
-        """What `net explain` finds in the way, one finding for each fix, and why it could not read everything."""
+        """Return what `net explain` finds in the way, one finding for each fix, and why it could not read all."""
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         if not source:
             return [], ""

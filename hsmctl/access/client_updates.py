@@ -101,7 +101,7 @@ class PlanChoice:
     leaving_alone: Plan
 
     def allowing_stale(self, reason: str) -> Plan:
-        """The updating plan; with a reason, it accepts hosts that cannot be updated."""
+        """Return the updating plan; with a reason, it accepts hosts that cannot be updated."""
         inputs = replace(ReportInputs.of(self.updating.steps[-1].inputs), allow_stale=reason)
         return _with_last_inputs(self.updating, inputs).waiving({ALLOW_STALE: reason})
 
@@ -124,7 +124,7 @@ class _Hosts:
 
     @property
     def entries(self) -> dict[str, list[OwnEntry]]:
-        """All entries for the cluster, by host."""
+        """Return all entries for the cluster, by host."""
         names = self.serving | self.unmanaged
         return {host: [*self.serving.get(host, ()), *self.unmanaged.get(host, ())] for host in names}
 
@@ -133,7 +133,7 @@ class ClientUpdates(Service):
     """Adds the client hosts to plans that add or delete HSMs, and runs that part of them."""
 
     def choice(self, plan: Plan) -> PlanChoice | None:
-        """The plan with and without updates of the hosts; None if it changes no HSM that clients use."""
+        """Return the plan with and without updates of the hosts; None if it changes no HSM that clients use."""
         if (
             plan.noun != "cluster"
             or not plan.cluster_id
@@ -180,7 +180,7 @@ class ClientUpdates(Service):
         return replace(plan, preconditions=(*plan.preconditions, obstacle))
 
     def added_to(self, playbook: Playbook) -> Playbook:
-        """The playbook for clusters with the update, and with a report on the hosts at the end of a plan."""
+        """Return the playbook for clusters with the update, and with a report on the hosts at the end of a plan."""
         update = Runner(self._update, lambda _, __: None, uses=_update_uses)
         runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
         for action in _LAST_ACTIONS:
@@ -210,14 +210,14 @@ class ClientUpdates(Service):
         return hosts
 
     def _look(self, host: str) -> ClientState:
-        """A host that is not read is left out of the whole change, so one lost connection must not decide that."""
+        """Read a host, with one retry: a lost connection must not leave it out of the whole change."""
         try:
             return self.connection.clients.look(host)
         except Unreachable:
             return self.connection.clients.look(host)
 
     def _with_assignment(self, owners: Ownership, state: ClientState, cluster: Cluster) -> Ownership:
-        """Addresses of no known cluster are this one's if the context lists their host only for it.
+        """Assign addresses of no known cluster to this one, if the context lists their host only for it.
 
         A runner without the journal cannot tell otherwise. Only an id counts: other regions reuse names.
         """
@@ -303,7 +303,7 @@ class ClientUpdates(Service):
     def _left_behind(
         self, cluster: Cluster, hsms: Sequence[Hsm], hosts: _Hosts, required: ReportInputs
     ) -> dict[str, str]:
-        """The hosts without a valid address, each with its sentence for `status`."""
+        """Return the hosts without a valid address, each with its sentence for `status`."""
         addresses = _addresses(hsms)
         requires_all = required.required_hosts is RequiredHosts.ALL
         sentences = {}
@@ -319,7 +319,7 @@ class ClientUpdates(Service):
         return sentences
 
     def _is_meant(self, cluster: Cluster, host: str) -> bool:
-        """Whether the context lists the host for this cluster, or has no other."""
+        """Return whether the context lists the host for this cluster, or has no other."""
         return self.use(ExpectedClients).is_listed_for(cluster, host) or len(self.account.clusters()) == 1
 
     def _store_problems(
@@ -341,7 +341,7 @@ class ClientUpdates(Service):
 
 
 def _check_result(plan: Plan, results: StepResults) -> None:
-    """A script goes on to use the hosts, so it must learn of those that were left behind."""
+    """Fail if hosts were left behind, because a script goes on to use them."""
     is_waived = any(check.waiver == ALLOW_STALE and check.waived for check in plan.preconditions)
     if _LEFT_BEHIND in results and not is_waived:
         names = json.loads(results[_LEFT_BEHIND])
@@ -354,12 +354,12 @@ def _check_result(plan: Plan, results: StepResults) -> None:
 
 
 def _keeps_size(plan: Plan) -> bool:
-    """Whether it scales a cluster to the HSMs that it has."""
+    """Return whether it scales a cluster to the HSMs that it has."""
     return {step.action for step in plan.steps} == {ClusterAction.WAIT_HSM}
 
 
 def _with_refusing_hosts(plan: Plan, hosts: _Hosts) -> Plan:
-    """A plan that leaves one HSM names the components that will refuse keys, instead of its general warning."""
+    """Name the components that will refuse keys if a plan leaves one HSM, instead of its general warning."""
     if ONE_HSM_WARNING not in plan.warnings or not hosts.entries:
         return plan
     warnings = [warning for warning in plan.warnings if warning != ONE_HSM_WARNING or hosts.unread or hosts.unowned]
@@ -412,7 +412,7 @@ def _outdated_hosts(hosts: _Hosts, hsms: Sequence[Hsm]) -> list[str]:
 
 
 def _stranded_hosts(hosts: _Hosts, valid_addresses: Collection[str]) -> list[str]:
-    """The hosts on which a component has none of these addresses."""
+    """Return the hosts on which a component has none of these addresses."""
     return [
         host
         for host, entries in hosts.entries.items()
@@ -441,7 +441,7 @@ def _deleted_ids(plan: Plan) -> tuple[str, ...]:
 
 
 def _deleted_before_last_key_check(plan: Plan) -> list[str]:
-    """The HSMs that are gone when the keys are checked for the last time, unless that check may fail."""
+    """Return the HSMs that are gone when the keys are checked for the last time, unless that check may fail."""
     deleted_ids: list[str] = []
     gone_at_check: list[str] = []
     for step in plan.steps:
@@ -454,7 +454,7 @@ def _deleted_before_last_key_check(plan: Plan) -> list[str]:
 
 
 def _updating(plan: Plan, hosts: _Hosts) -> Plan:
-    """The plan with an update before its first deletion, and one after its last creation if no deletion follows."""
+    """Add an update before the plan's first deletion, and one after its last creation if no deletion follows."""
     names = [host for host in hosts.serving if host not in hosts.locked]
     obstacles = tuple(_obstacles(hosts))
     if _deletions(plan):
@@ -488,7 +488,7 @@ def _update_uses(step: Step, _: StepResults) -> Uses:
 
 
 def _obstacles(hosts: _Hosts) -> Iterator[Precondition]:
-    """A deletion can take the last valid address from a host that cannot be updated."""
+    """Check for hosts that cannot be updated, from which a deletion can take the last valid address."""
     reasons = {host: (state.locked, state.unlock) for host, state in hosts.locked.items()}
     reasons |= {
         host: (str(error), Command("client check", host, cluster=SAME_CLUSTER)) for host, error in hosts.unread.items()
@@ -505,7 +505,7 @@ def _obstacles(hosts: _Hosts) -> Iterator[Precondition]:
 
 
 def _leaving_alone(plan: Plan, cluster: Cluster, hosts: _Hosts) -> Plan:
-    """The plan with the hosts that it outdates. Those that it strands are in its title, which is asked to confirm."""
+    """Name the hosts that a plan outdates. Those that it strands go into its title, which is confirmed."""
     if _keeps_size(plan):
         return plan
     kept_addresses = _addresses(_remaining_hsms(cluster, _deleted_ids(plan)))
@@ -544,7 +544,7 @@ def _parking_warnings(hosts: _Hosts) -> Iterator[str]:
 
 
 def _skipped_warnings(cluster: Cluster, hosts: _Hosts) -> Iterator[str]:
-    """The hosts and files that are never updated."""
+    """Yield the hosts and files that are never updated."""
     for host, error in hosts.unread.items():
         command = _configure_command([host], cluster)
         yield f"client {host} could not be read ({error}); if it serves this cluster, run afterwards: " + command
@@ -578,7 +578,7 @@ def _with_warnings(plan: Plan, warnings: Iterable[str]) -> Plan:
 
 
 def _reporting(plan: Plan, cluster: Cluster) -> Plan:
-    """The plan whose last step reports on the hosts."""
+    """Return the plan whose last step reports on the hosts."""
     return _with_last_inputs(plan, ClusterAddresses(cluster_addresses=tuple(sorted(hsm_addresses(cluster)))))
 
 

@@ -62,7 +62,7 @@ class KeyPackages(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """How the step is run. It can be repeated."""
+        """Return how the step is run. It can be repeated."""
         return {AccessAction.INSTALL_PACKAGES: Runner(self._install, lambda _, __: None, uses=_install_uses)}
 
     def check(self, hosts: Sequence[str], seconds: float, cluster_id: str = "") -> tuple[KeyOperations, ...]:
@@ -102,7 +102,7 @@ class KeyPackages(Service):
         )
 
     def steps_if_needed(self, host: str, folder: str) -> tuple[Step, ...]:
-        """The step for a host that lacks only the packages for key operations; raises the errors of `plan`."""
+        """Return the step for a host that lacks only the packages for key operations; raises the errors of `plan`."""
         try:
             python = self._python(host)
         except NoPython:
@@ -143,13 +143,13 @@ class KeyPackages(Service):
         return self.connection.clients.python(host, self._libraries(host))
 
     def _libraries(self, host: str) -> list[str]:
-        """The libraries of the tokens on a host, or else CloudHSM's."""
+        """Return the libraries of the tokens on a host, or else CloudHSM's."""
         modules = [token.module for token in self.context.tokens if token.host == host]
         cli = next((client.cli for client in self.context.clients if client.name == host), "")
         return modules or [library_beside(cli)]
 
     def _step(self, host: str, python: HostPython, folder: str) -> Step:
-        """The wheels are fetched now, so that no operation starts without them."""
+        """Return the installation step. The wheels are fetched now, so that no operation starts without them."""
         inputs = _InstallInputs(host=host, wheels=absolute(folder) or None)
         wheel_set = _wheel_set(host, python)
         self._fetch(wheel_set, inputs.wheels)
@@ -164,7 +164,7 @@ class KeyPackages(Service):
             return self._contents[wheel_set, folder]
 
     def _download(self, wheel_set: WheelSet) -> tuple[bytes, ...]:
-        """The other hosts of a plan share a failure, because pip takes long to give up."""
+        """Download the wheels. The other hosts of a plan share a failure, because pip takes long to give up."""
         failed_at, failure = self._failures.get(wheel_set, (0.0, None))
         if failure and self.clock.monotonic() - failed_at < _SAME_PLAN_SECONDS:
             raise failure

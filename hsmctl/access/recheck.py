@@ -76,7 +76,7 @@ class Rechecks(Service):
             _logger.warning("could not recheck the known problems of %s: %s", cluster_id, error)
 
     def _clusters_of(self, plan: Plan) -> Sequence[str]:
-        """The cluster of a plan. One for a client host names none, and can concern all."""
+        """Return the cluster of a plan. One for a client host names none, and can concern all."""
         if plan.cluster_id:
             return (plan.cluster_id,)
         if plan.noun != "client" or not plan.account:
@@ -84,7 +84,7 @@ class Rechecks(Service):
         return self.context.clusters or [cluster.cluster_id for cluster in self.connection.account.clusters()]
 
     def _may_log_in(self, cluster_id: str, *, logged_in: bool) -> bool:
-        """Whether every crypto user of a check can log in without a prompt."""
+        """Return whether every crypto user of a check can log in without a prompt."""
         context = self.connection.context_of(cluster_id)
         if not logged_in and not is_stored(context.password):
             return False
@@ -111,7 +111,7 @@ class Rechecks(Service):
 
 
 def _is_about_one_of(plan: Plan, findings: Sequence[Finding]) -> bool:
-    """Whether the plan names a key that has a problem. Listing all keys after every other change would be slow."""
+    """Return whether the plan names a key with a problem. Listing all keys after every change would be slow."""
     # A step names its key by the key-reference, or by the label, as text or in hex.
     step_inputs = {text for step in plan.steps for text in step.inputs.values() if text}
     for finding in findings:

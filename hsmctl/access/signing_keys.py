@@ -92,7 +92,7 @@ class SigningKeyOpener(Service):
         return tokens[name]
 
     def _tokens(self) -> Mapping[str, Replica]:
-        """The context's tokens; in the lab, each HSM is one too."""
+        """Return the context's tokens; in the lab, each HSM is one too."""
         tokens: dict[str, Replica] = {}
         if self.context.conveniences.hsms_are_tokens:
             for cluster in self.plane.clusters():

@@ -77,7 +77,7 @@ class Users:
 
     @property
     def mark(self) -> Mark:
-        """The sign of the worst user; if all are healthy, whether every HSM was seen."""
+        """Return the sign of the worst user; if all are healthy, whether every HSM was seen."""
         troubled_marks = [user.mark for user in self.users if not user.healthy]
         if troubled_marks:
             return min(troubled_marks, key=list(Mark).index)
@@ -92,7 +92,7 @@ class UserAccounts(AdminPlans):
     noun = "user"
 
     def playbook(self) -> Playbook:
-        """How the steps of user plans are run."""
+        """Return how the steps of user plans are run."""
         password_changes = self.use(PasswordChanges)
         runners: dict[str, Runner] = {
             AccessAction.CREATE_USER: Runner(
@@ -120,7 +120,7 @@ class UserAccounts(AdminPlans):
         )
 
     def _starting(self, plan: Plan) -> Plan:
-        """A plan that can save a password starts only if its admin's password is at hand."""
+        """Let a plan that can save a password start only if its admin's password is at hand."""
         saving_steps = [step for step in plan.steps if step.inputs.get("sink")]
         if saving_steps:
             self.use(Admins).read_credentials(AdminAccess.of(saving_steps[0].inputs))
@@ -304,7 +304,7 @@ class UserAccounts(AdminPlans):
     def _repair_plan(
         self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
     ) -> Plan:
-        """A plan that sets the user's stored password again, which must not undo a change of it."""
+        """Return a plan that sets the user's stored password again, which must not undo a change of it."""
         plan = self._user_plan(cluster, access, title, steps, replace(effects, repair="yes"))
         return self.use(PasswordChanges).add_stored_password_check(plan, cluster, effects.user)
 
@@ -317,7 +317,7 @@ class UserAccounts(AdminPlans):
         effects: ChangeEffects,
         sink: str = "",
     ) -> Plan:
-        """A plan for which the quorum of the service `user` may have to approve."""
+        """Return a plan for which the quorum of the service `user` may have to approve."""
         with_quorum = replace(effects, service=QuorumTopic.USER)
         steps = tuple(self._with_password_place(step, sink, cluster) for step in steps)
         return self._plan(cluster, access, title, steps, with_quorum, (*_login_warnings(steps), *_warnings(effects)))
@@ -350,7 +350,7 @@ class UserAccounts(AdminPlans):
             yield from self.use(Passwords).new_secrets("", inputs.name, cluster_id)
 
     def _find_creation(self, step: Step, _: StepResults) -> StepResults | None:
-        """The user, if every HSM has it. Otherwise the step runs again and creates it on the others."""
+        """Return the user, if every HSM has it. Otherwise the step runs again and creates it on the others."""
         user = self._user(step)
         if user and user.coverage == FULL:
             return {"user": user.name}
@@ -448,13 +448,13 @@ class UserAccounts(AdminPlans):
         yield from self.use(Admins).act(step, QuorumTopic.USER, act)
 
     def _user(self, step: Step) -> HsmUser | None:
-        """The user as it is now; None if it does not exist."""
+        """Return the user as it is now; None if it does not exist."""
         name = UserInputs.of(step.inputs).name
         with self._opened(step) as console:
             return next((user for user in console.users() if user.name == name), None)
 
     def _with_password_place(self, step: Step, sink: str, cluster: Cluster) -> Step:
-        """The step with the place of the password that it sets, if it sets one and that is not typed."""
+        """Return the step with the place of the password that it sets, if it sets one and that is not typed."""
         if step.action not in _SETTING or {"current", "rotate"} & step.inputs.keys():
             return step
         user = RoleInputs.of(step.inputs)
@@ -507,7 +507,7 @@ def _check_deleted(plan: Plan, results: StepResults) -> None:
 
 
 def _deletion_risk(operation: Operation) -> str:
-    """What an interrupted deletion may have left."""
+    """Return what an interrupted deletion may have left."""
     for record in operation.left:
         if record.step.action == AccessAction.DELETE_USER and record.changed:
             return f"user {DeletionInputs.of(record.step.inputs).name} may be deleted from some HSMs only"
@@ -515,12 +515,12 @@ def _deletion_risk(operation: Operation) -> str:
 
 
 def _is_locked(user: HsmUser) -> bool:
-    """Whether the user is locked on at least one HSM."""
+    """Return whether the user is locked on at least one HSM."""
     return Trouble.LOCKED in user.troubles or Trouble.LOCKED_SOMEWHERE in user.troubles
 
 
 def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequence[Step]:
-    """The steps for the first problem of the user. They repair the others as well."""
+    """Return the steps for the first problem of the user. They repair the others as well."""
     if Trouble.ROLE in user.troubles and role is not None:
         # Delete only the user with the wrong role: the correct one may own keys, and then it cannot be deleted.
         wrong_role = Role.ADMIN if role is Role.CRYPTO_USER else Role.CRYPTO_USER
@@ -537,7 +537,7 @@ def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequ
 
 
 def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:
-    """The steps that set a password. For a locked user MFA is disabled first, because it would block the change."""
+    """Return the steps that set a password. A locked user's MFA is disabled first: it would block the change."""
     inputs = RoleInputs(name=user.name, role=_role(user))
     change = access.step(AccessAction.CHANGE_PASSWORD, f"set the password of {user.name}", Effect.CHANGE, inputs)
     check = _check_step(access, user.name)
@@ -581,14 +581,14 @@ def _check_step(access: AdminAccess, name: str, *, gone: bool = False) -> Step:
 
 
 def _effects_on_approver(user: HsmUser) -> ChangeEffects:
-    """What a change of password or MFA affects: it ends the user's registration as an approver."""
+    """Return what a change of password or MFA affects: it ends the user's registration as an approver."""
     if user.quorum:
         return ChangeEffects(user=user.name, loses=user.name)
     return ChangeEffects(user=user.name)
 
 
 def _mfa_warnings(user: HsmUser, users: Sequence[HsmUser]) -> tuple[str, ...]:
-    """Only another admin can disable the MFA of an admin who has lost the key."""
+    """Warn that only another admin can disable the MFA of an admin who has lost the key."""
     other_admins = [other for other in users if other.role == Role.ADMIN and other.name != user.name]
     if user.role != Role.ADMIN or any(admin.healthy for admin in other_admins):
         return ()
@@ -600,7 +600,7 @@ def _mfa_warnings(user: HsmUser, users: Sequence[HsmUser]) -> tuple[str, ...]:
 
 
 def _login_warnings(steps: Sequence[Step]) -> list[str]:
-    """The crypto user of a running application is always logged in."""
+    """Warn of open logins: the crypto user of a running application is always logged in."""
     users = [RoleInputs.of(step.inputs) for step in steps if step.action == AccessAction.CHANGE_PASSWORD]
     return [
         f"CloudHSM does not change the password while {user.name} is logged in: {log_out_advice(user.name, user.role)}"
@@ -610,7 +610,7 @@ def _login_warnings(steps: Sequence[Step]) -> list[str]:
 
 
 def _warnings(effects: ChangeEffects) -> tuple[str, ...]:
-    """What remains to be done afterwards: an approver must register again, and KMS must know its user's password."""
+    """Say what remains to be done: an approver must register again, and KMS must know its user's password."""
     warnings = []
     if effects.loses:
         register = Command("quorum register", effects.loses, cluster=SAME_CLUSTER, options={"--key": Blank("KEY")})
@@ -624,7 +624,7 @@ def _warnings(effects: ChangeEffects) -> tuple[str, ...]:
 
 
 def _role(user: HsmUser) -> Role:
-    """The role of a user, for commands that need it.
+    """Return the role of a user, for commands that need it.
 
     Raises:
         Conflict: HSMs disagree about it, or the user belongs to the service.

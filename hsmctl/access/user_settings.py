@@ -30,7 +30,7 @@ class UserSettings(Service):
         return NewSettings(about=f"the place of {name}'s password", values=values, section=section)
 
     def after_deletion(self, cluster: Cluster, name: str) -> NewSettings | None:
-        """`crypto_users` without the user, because a check is incomplete if it names one that the cluster lacks."""
+        """Take the user out of `crypto_users`: a check is incomplete if that names one that the cluster lacks."""
         named = self.connection.context_of(cluster).crypto_users
         remaining = [user for user in named if user.lower() != name]
         if len(remaining) == len(named):
@@ -38,7 +38,7 @@ class UserSettings(Service):
         return self._settings(cluster, "the remaining crypto users", {"crypto_users": ",".join(remaining)})
 
     def unused_password(self, cluster: Cluster, name: str) -> tuple[str, ...]:
-        """The advice to remove the place of a deleted user's password, unless other clusters share the setting."""
+        """Advise removing the place of a deleted user's password, unless other clusters share the setting."""
         section = section_if_needed(self.context, cluster, self.account)
         own = self.context.cluster.get(section.name) if section else None
         key = f"passwords.{name}"

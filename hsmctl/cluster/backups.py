@@ -66,7 +66,7 @@ class Backups(Service):
     """The backups of one region."""
 
     def list(self, cluster_id: str | None = None, *, shared: bool = False) -> tuple[Backup, ...]:
-        """The backups of a cluster, of the region, or shared by other accounts; newest first."""
+        """Return the backups of a cluster, of the region, or shared by other accounts; newest first."""
         if shared:
             backups: Sequence[Backup] = self.use(AwsBackups).shared()
         else:
@@ -74,7 +74,7 @@ class Backups(Service):
         return tuple(sorted(backups, key=lambda backup: str(backup.created), reverse=True))
 
     def show(self, backup_id: str) -> Backup:
-        """The backup with this id.
+        """Return the backup with this id.
 
         Raises:
             Conflict: this region and account have no such backup.
@@ -89,7 +89,7 @@ class Backups(Service):
         )
 
     def inspect(self, backup_id: str) -> BackupDetails:
-        """The backup with its sharing and whether it can be deleted."""
+        """Return the backup with its sharing and whether it can be deleted."""
         backup = self.show(backup_id)
         accounts: tuple[str, ...] = ()
         if backup.arn:
@@ -108,15 +108,15 @@ class Backups(Service):
         return tuple(ages)
 
     def drills(self) -> tuple[PastDrill, ...]:
-        """The drills of all clusters that passed or failed, newest first."""
+        """Return the drills of all clusters that passed or failed, newest first."""
         return past_drills(self.journal.records())
 
     def usable(self, cluster_id: str | None = None) -> tuple[Backup, ...]:
-        """The backups of a cluster or of the region, except those that failed a drill."""
+        """Return the backups of a cluster or of the region, except those that failed a drill."""
         return without_failed(self.plane.backups(cluster_id), self.drills())
 
     def failures(self, *backups: Backup) -> tuple[str, ...]:
-        """A warning for each of these backups that failed a drill."""
+        """Return a warning for each of these backups that failed a drill."""
         drills = self.drills()
         failed_drills = [failure_of(backup, drills) for backup in backups]
         return tuple(dict.fromkeys(str(drill) for drill in failed_drills if drill))
@@ -232,7 +232,7 @@ class Backups(Service):
         return self._sharing_plan(f"unshare {backup.backup_id}", backup, remaining, warnings)
 
     def playbook(self) -> Playbook:
-        """How plans about backups are run."""
+        """Return how plans about backups are run."""
         runners: dict[str, Runner] = {
             BackupAction.COPY_BACKUP: Runner(
                 self._copy, self._find_copy, self._known_copies, late=self.connection.grace_time
@@ -261,7 +261,7 @@ class Backups(Service):
         return known_copies
 
     def _find_copy(self, step: Step, results: StepResults) -> StepResults | None:
-        """Done if there is a copy that did not exist before."""
+        """Report the step as done if there is a copy that did not exist before."""
         new_copy = self._new_copy(step, results)
         if new_copy:
             return {"known_copies": results.get("known_copies", "")}
@@ -336,7 +336,7 @@ class Backups(Service):
         return {}
 
     def _find_policy_deletion(self, step: Step, _: StepResults) -> StepResults | None:
-        """Done if the policy was to be deleted and is gone. Setting a policy can be repeated."""
+        """Report the step as done if the policy was to be deleted and is gone. Setting one can be repeated."""
         sharing = _Sharing.of(step.inputs)
         if sharing.accounts or self.use(AwsBackups).policy(sharing.arn):
             return None

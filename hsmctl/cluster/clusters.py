@@ -309,7 +309,7 @@ class Clusters(Service):
         )
 
     def runners(self) -> Mapping[str, Runner]:
-        """The runner of each step."""
+        """Return the runner of each step."""
         return {
             ClusterAction.CREATE_CLUSTER: Runner(
                 self._create_cluster, self._created_cluster, self._known_clusters, late=self.connection.grace_time
@@ -324,7 +324,7 @@ class Clusters(Service):
         }
 
     def backup(self, name: str) -> Backup:
-        """The backup with this id or ARN; the backup of another account is accepted without a check.
+        """Return the backup with this id or ARN; the backup of another account is accepted without a check.
 
         Raises:
             Conflict: this region has no such backup.
@@ -427,7 +427,7 @@ class Clusters(Service):
         return {}
 
     def _find_deletion(self, _: Step, results: StepResults) -> StepResults | None:
-        """Done if the cluster is deleted or being deleted."""
+        """Report the step as done if the cluster is deleted or being deleted."""
         clusters = self.plane.clusters([results["cluster_id"]])
         if all(cluster.state in _DELETION_STATES for cluster in clusters):
             return {}
@@ -444,7 +444,7 @@ class Clusters(Service):
         return {}
 
     def _find_modification(self, step: Step, results: StepResults) -> StepResults | None:
-        """Done if the cluster already has the new setting or is changing to it."""
+        """Report the step as done if the cluster already has the new setting or is changing to it."""
         cluster = self.account.cluster(results["cluster_id"])
         change = _Modification.of(step.inputs)
         if change.hsm_type is not None:
@@ -464,7 +464,7 @@ class Clusters(Service):
         return {}
 
     def _viable_cluster(self, cluster_id: str) -> Cluster:
-        """The cluster; raises Conflict if it is DEGRADED or deleted, because waiting is then useless."""
+        """Return the cluster; raises Conflict if it is DEGRADED or deleted, because waiting is then useless."""
         cluster = self.account.cluster(cluster_id)
         if cluster.state in _NEVER_READY:
             why = cluster.message or "AWS gave no reason"
@@ -517,7 +517,7 @@ def _all_deleted(clusters: Sequence[Cluster]) -> bool:
 
 
 def _state_text(cluster: Cluster, hsm_type: str) -> str:
-    """The cluster's state, and how many HSMs already have the new type, if there is one."""
+    """Return the cluster's state, and how many HSMs already have the new type, if there is one."""
     if not hsm_type:
         return cluster.state
     migrated = sum(1 for hsm in cluster.hsms if hsm.hsm_type == hsm_type)
@@ -525,6 +525,6 @@ def _state_text(cluster: Cluster, hsm_type: str) -> str:
 
 
 def _progress_text(cluster: Cluster) -> str:
-    """The state of a cluster and of its HSMs that are not ACTIVE."""
+    """Return the state of a cluster and of its HSMs that are not ACTIVE."""
     inactive_hsms = [f"{hsm.hsm_id} is {hsm.state.upper()}" for hsm in cluster.hsms if hsm.state is not HsmState.ACTIVE]
     return ", ".join((f"{cluster.cluster_id} is {cluster.state.upper()}", *inactive_hsms))

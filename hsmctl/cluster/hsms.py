@@ -133,7 +133,7 @@ class Hsms(Service):
         return self._plan(title, cluster, steps, joining=len(change.add), leaving=change.remove, warnings=warnings)
 
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
-        """By zone, the addresses from before the cluster was parked that new HSMs ask for."""
+        """Return by zone the addresses from before the cluster was parked, which new HSMs ask for."""
         return old_addresses(cluster, self.connection.operations.all())
 
     def plan_replace(self, cluster: Cluster, name: str, waivers: Waivers, *, keep_ip: bool) -> Plan:
@@ -155,13 +155,13 @@ class Hsms(Service):
         return self._plan(title, cluster, steps, leaving=[hsm], joining=1)
 
     def runners(self) -> Mapping[str, Runner]:
-        """The runner of each step."""
+        """Return the runner of each step."""
         return {
             ClusterAction.CREATE_HSM: Runner(
-                self._create, self._created, self._known_hsms, late=self.connection.grace_time
+                self._create, self._find_creation, self._known_hsms, late=self.connection.grace_time
             ),
             ClusterAction.WAIT_HSM: Runner(self._wait),
-            ClusterAction.DELETE_HSM: Runner(self._delete, self._deleted, self._known_backups, fresh_checks=True),
+            ClusterAction.DELETE_HSM: Runner(self._delete, self._find_deletion, self._known_backups, fresh_checks=True),
             ClusterAction.WAIT_GONE: Runner(self._wait_gone),
             ClusterAction.WAIT_COUNTS: Runner(self._wait_counts),
             ClusterAction.WAIT_BACKUP: Runner(self._wait_backup),
@@ -169,7 +169,7 @@ class Hsms(Service):
         }
 
     def _addition_steps(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> tuple[Step, ...]:
-        """A client finds new HSMs through one that it knows; after a time without HSMs it may know none."""
+        """Return the steps that add HSMs. After parking they ask for the old addresses, which clients still know."""
         addresses = self.old_addresses(cluster)
         steps = asking_for(add_steps(cluster, zones, self._health_checks(cluster, waivers)), addresses)
         if has_keys(cluster) and not existing_hsms(cluster):
@@ -217,7 +217,7 @@ class Hsms(Service):
         joining: Mapping[str, int],
         waivers: Waivers,
     ) -> tuple[Step, ...]:
-        """Steps that check and delete these HSMs; if none remains, also one that waits for the backup."""
+        """Return the steps that check and delete these HSMs; if none remains, one more waits for the backup."""
         if not hsms:
             return ()
         removal = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
@@ -268,7 +268,7 @@ class Hsms(Service):
         )
 
     def _cost(self, added_hsms: int) -> str:
-        """The change of the cost, as text."""
+        """Return the change of the cost, as text."""
         if self.context.price_per_hour is None or not added_hsms:
             return ""
         return f"{added_hsms * self.context.price_per_hour:+.2f} USD per hour"
@@ -302,8 +302,8 @@ class Hsms(Service):
             yield f"AWS refused {creation.old_address} ({refusal.why}); requesting any free address"
         return self.plane.create_hsm(cluster_id, creation.zone)
 
-    def _created(self, step: Step, results: StepResults) -> StepResults | None:
-        """Done if the zone has the wanted number of HSMs: CreateHsm worked although its answer was lost."""
+    def _find_creation(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return the step's results if the zone has enough HSMs: CreateHsm worked although its answer was lost."""
         creation = HsmCreation.of(step.inputs)
         hsms = self._in_zone(creation.zone, results)
         if len(hsms) < creation.wanted:
@@ -375,13 +375,13 @@ class Hsms(Service):
         return known_backups
 
     def _known_backups(self, step: Step, results: StepResults) -> StepResults:
-        """Before the last HSM is deleted: the ids of all backups, to recognize the new one later."""
+        """Note the ids of all backups before the last HSM is deleted, to recognize the new one later."""
         if HsmDeletion.of(step.inputs).last is None:
             return {}
         return {"known_backups": " ".join(backup.backup_id for backup in self.plane.backups(results["cluster_id"]))}
 
-    def _deleted(self, step: Step, results: StepResults) -> StepResults | None:
-        """Done if the HSM is leaving or gone, and the zone has no more HSMs than it should keep."""
+    def _find_deletion(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return the step's results if the HSM is leaving or gone, and the zone has no more than it should keep."""
         deletion = HsmDeletion.of(step.inputs)
         hsms = self._in_zone(deletion.zone, results)
         if len(hsms) > deletion.keep or any(hsm.hsm_id == deletion.hsm for hsm in hsms):
@@ -472,7 +472,7 @@ class Hsms(Service):
         }
 
     def _in_zone(self, zone: str, results: StepResults) -> tuple[Hsm, ...]:
-        """The HSMs of a zone that exist or are being created."""
+        """Return the HSMs of a zone that exist or are being created."""
         return existing_hsms(self.account.cluster(results["cluster_id"]), zone)
 
     def _until(self, look: Callable[[], T], done: Callable[[T], bool], says: Callable[[T], str]) -> Wait[T]:
@@ -487,7 +487,7 @@ def wanted_counts(
     blocked: Mapping[str, int] | None = None,
     avoided: Collection[str] = (),
 ) -> Mapping[str, int]:
-    """The counts by zone for the options `--to` or `--per-az`.
+    """Return the counts by zone for the options `--to` or `--per-az`.
 
     Raises:
         UsageError: neither or both are given.
@@ -505,7 +505,7 @@ def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:
 
 
 def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
-    """The HSM that a step deletes: the planned one, or the one that CloudHSM replaced it with.
+    """Return the HSM that a step deletes: the planned one, or the one that CloudHSM replaced it with.
 
     `hsms` are the HSMs of its zone without those that the operation created itself.
 
@@ -532,7 +532,7 @@ def _to_delete(deletion: HsmDeletion, hsms: Sequence[Hsm]) -> Hsm:
 
 
 def _awaited_ids(cluster: Cluster, zone: str, hsm_id: str) -> set[str]:
-    """The new HSM, or all new HSMs of its zone if its id is unknown or CloudHSM replaced it."""
+    """Return the new HSM, or all new HSMs of its zone if its id is unknown or CloudHSM replaced it."""
     listed_ids = {hsm.hsm_id for hsm in cluster.hsms}
     failed_ids = {hsm.hsm_id for hsm in existing_hsms(cluster, zone) if hsm.creation_failed}
     if hsm_id in listed_ids:
@@ -546,7 +546,7 @@ def _is_older(hsm: Hsm) -> bool:
 
 
 def _is_zone_ready(cluster: Cluster, zone: str, wanted: int, hsm_id: str) -> bool:
-    """Whether a zone has the wanted number of HSMs, none is being created, and the HSM `hsm_id` is ACTIVE.
+    """Return whether a zone has the wanted number of HSMs, none is being created, and the HSM `hsm_id` is ACTIVE.
 
     The cluster can be UPDATE_IN_PROGRESS for a while; until then AWS refuses the next change.
     """
@@ -557,14 +557,14 @@ def _is_zone_ready(cluster: Cluster, zone: str, wanted: int, hsm_id: str) -> boo
 
 
 def _are_gone(cluster: Cluster, hsm_ids: Collection[str]) -> bool:
-    """Whether these HSMs are deleted and the cluster accepts the next change."""
+    """Return whether these HSMs are deleted and the cluster accepts the next change."""
     if cluster.state is ClusterState.UPDATE_IN_PROGRESS:
         return False
     return all(hsm.state is HsmState.DELETED for hsm in cluster.hsms if hsm.hsm_id in hsm_ids)
 
 
 def _progress_text(cluster: Cluster, zone: str) -> str:
-    """The HSMs of a zone that are not ACTIVE, as text."""
+    """Return the HSMs of a zone that are not ACTIVE, as text."""
     inactive_hsms = [hsm for hsm in cluster.hsms if hsm.zone == zone and hsm.state is not HsmState.ACTIVE]
     if inactive_hsms:
         return ", ".join(map(_state_text, inactive_hsms))

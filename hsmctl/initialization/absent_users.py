@@ -11,7 +11,7 @@ from hsmctl.base.settings import Context
 
 
 def further_users(context: Context) -> list[str]:
-    """The names in `crypto_users` as CloudHSM stores them, without the context's own user."""
+    """Return the names in `crypto_users` as CloudHSM stores them, without the context's own user."""
     names = dict.fromkeys(user.lower() for user in context.crypto_users)
     return [name for name in names if name != context.user.lower()]
 
@@ -22,7 +22,7 @@ def absent_users(context: Context, cluster_users: Collection[str]) -> list[str]:
 
 
 def absent_users_warning(context: Context, cluster: Cluster, absent: Sequence[str]) -> str:
-    """What that means, and both ways to a sync check that passes."""
+    """Return what that means, and both ways to a sync check that passes."""
     cluster_word = cluster.cluster_id or cluster.name
     remaining = [name for name in further_users(context) if name not in absent]
     commands = [

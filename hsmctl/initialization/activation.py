@@ -79,7 +79,7 @@ class Activations(Service):
         )
 
     def runners(self) -> Mapping[str, Runner]:
-        """The runner of each step of an activation."""
+        """Return the runner of each step of an activation."""
         runners: dict[str, Runner] = {
             ClusterAction.WRITE_SECRET: Runner(self._write, self._find_written_password, self._choose),
             ClusterAction.ACTIVATE: Runner(self._activate, self._find_activation),
@@ -115,7 +115,7 @@ class Activations(Service):
         return Precondition(what=what, holds=True)
 
     def _fix(self, cluster: Cluster, error: HsmctlError) -> str:
-        """What a free client host needs, or how to get one; else the error's own advice."""
+        """Return what a free client host needs, or how to get one; else the error's own advice."""
         hosts = self.use(UpHosts)
         name = hosts.activating_name(cluster)
         if name is None:
@@ -153,7 +153,7 @@ class Activations(Service):
         return {}
 
     def _find_written_password(self, step: Step, results: StepResults) -> StepResults | None:
-        """Done if the place holds this step's password; earlier versions stored no digest of it."""
+        """Report the step as done if the place holds its password; earlier versions stored no digest of it."""
         password = self._storage(step).read()
         if password is None:
             return None
@@ -207,7 +207,7 @@ def _uses(step: Step, _: StepResults) -> Uses:
 
 
 def _with_absolute_paths(step: Step, plan: Plan) -> Step:
-    """The step with absolute paths. Earlier versions stored them as typed, and in full in the texts of the plan."""
+    """Make a step's paths absolute. Earlier versions stored them as typed, and in full in the plan's texts."""
     absolute_sinks = {}
     for planned_step in plan.steps:
         path = _PATH_IN_TEXT.search(planned_step.says)

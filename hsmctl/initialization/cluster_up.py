@@ -91,7 +91,7 @@ class UpRequest:
 
     @property
     def digest(self) -> str:
-        """The same for the same options.
+        """Return a digest that is the same for the same options.
 
         The journal keeps it, so the text that is hashed is a stored format: its names and their order stay. A new
         option is added to it only when it is given.
@@ -116,7 +116,7 @@ class ClusterUp(Service):
     """Plans the way from nothing, or from any unfinished cluster, to one that applications can use."""
 
     def find(self, name: str) -> Cluster | None:
-        """The cluster with this name or id, in the whole region; None if the name is free.
+        """Return the cluster with this name or id, in the whole region; None if the name is free.
 
         Raises:
             Conflict: several clusters have the name, or none has the id.
@@ -127,13 +127,13 @@ class ClusterUp(Service):
         return None
 
     def find_any(self, name: str) -> Cluster | None:
-        """As `find`, but None also for an id that no cluster has."""
+        """Find a cluster as `find` does, but return None also for an id that no cluster has."""
         if is_id(name) and not self.account.clusters([name]):
             return None
         return self.find(name)
 
     def plan(self, request: UpRequest) -> Plan:
-        """The steps that are left; none if the cluster is complete.
+        """Return the steps that are left; none if the cluster is complete.
 
         Raises:
             UsageError: the options or the context lack a CA, a crypto user or a place for a password.
@@ -212,7 +212,7 @@ class ClusterUp(Service):
         return replace(plan, confirmed_by=confirmed_by, settings=settings).waiving(reasons)
 
     def planned_cluster(self, new: NewCluster) -> Cluster:
-        """The cluster that these options will make; a restored one has the certificate of its original."""
+        """Return the cluster that these options will make; a restored one has the certificate of its original."""
         subnets = self.use(AwsClusterPlacement).subnets(new.subnets)
         cluster = planned_cluster(self.account.region, {subnet.zone: subnet.subnet_id for subnet in subnets})
         vpc_id = next((subnet.vpc_id for subnet in subnets), "")
@@ -224,7 +224,7 @@ class ClusterUp(Service):
         return replace(cluster, source_backup_id=new.backup)
 
     def _new_cluster(self, request: UpRequest) -> NewCluster:
-        """The options with their defaults: a restored cluster has the backup's mode, and the original's subnets."""
+        """Fill in the options' defaults: a restored cluster has the backup's mode, and the original's subnets."""
         new = replace(request.new, tags={**request.new.tags, "Name": request.name})
         if not new.backup:
             return replace(new, mode=new.mode or "FIPS")
@@ -233,7 +233,7 @@ class ClusterUp(Service):
         return replace(new, mode=new.mode or self.use(Clusters).backup(new.backup).mode or "FIPS")
 
     def _original(self, backup: str) -> Cluster | None:
-        """The cluster that a backup was taken of, if AWS still lists it here."""
+        """Return the cluster that a backup was taken of, if AWS still lists it here."""
         original_id = self.use(Clusters).backup(backup).cluster_id
         return next((cluster for cluster in self.account.described() if cluster.cluster_id == original_id), None)
 
@@ -285,7 +285,7 @@ class ClusterUp(Service):
     def _host_proofs(
         self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step], anchor: str | None
     ) -> Proofs:
-        """The main host must be fit for the work; what stands in the way of another is a warning."""
+        """Check that the main host is fit for the work; what stands in the way of another is a warning."""
         host_proofs = self.use(HostProofs)
         zones = new_zones(steps)
         proofs = Proofs()
@@ -309,7 +309,7 @@ class ClusterUp(Service):
         return proofs
 
     def _password_proofs(self, cluster: Cluster, request: UpRequest) -> Proofs:
-        """A restored cluster has the users of its backup, so the passwords for its check cannot be made here."""
+        """Check the passwords. A restored cluster has the users of its backup, so theirs cannot be made here."""
         if not request.new.backup:
             return Proofs()
         context = self.connection.context_of(cluster)
@@ -334,7 +334,7 @@ class ClusterUp(Service):
             )
 
     def _quota_proofs(self, added_hsms: int, total: int) -> Proofs:
-        """The documented default only warns, because the account can have a higher quota."""
+        """Check the quotas. The documented default only warns, because the account can have a higher one."""
         if added_hsms <= 0:
             return Proofs()
         quota = self.use(AwsClusterPlacement).hsm_quota()
@@ -359,13 +359,13 @@ class ClusterUp(Service):
         return replace(inputs, pem=anchor)
 
     def _signer(self, cluster: Cluster) -> str:
-        """The CA that has signed the cluster's CSR already, if any."""
+        """Return the CA that has signed the cluster's CSR already, if any."""
         if cluster.cluster_id:
             return self.connection.initializations.load(cluster.cluster_id).signed_by
         return ""
 
     def _anchor(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> str | None:
-        """The certificate of the cluster's CA, PEM; None for a CA that the plan creates."""
+        """Return the certificate of the cluster's CA, PEM; None for a CA that the plan creates."""
         choice = request.authority
         authorities = self.use(NamedAuthorities)
         stored_anchor = None
@@ -393,7 +393,7 @@ class ClusterUp(Service):
         raise Conflict(f"the CA of {cluster.cluster_id or request.name} is unknown", why, "--trust-anchor FILE")
 
     def _is_chosen_ca(self, request: UpRequest, anchor: str | None) -> bool:
-        """Whether the options name the cluster's CA; another one may have signed it."""
+        """Return whether the options name the cluster's CA; another one may have signed it."""
         choice = request.authority
         if anchor is None:
             return True
@@ -403,13 +403,13 @@ class ClusterUp(Service):
         return chosen is not None and chosen.split() == anchor.split()
 
     def _cas_of_original(self, request: UpRequest) -> Iterator[str | None]:
-        """The CA that this machine and the context have for the cluster that a backup was taken of."""
+        """Yield the CA that this machine and the context have for the cluster that a backup was taken of."""
         if original := self._backed_up_cluster(request.new.backup):
             yield self.connection.initializations.document(original.cluster_id, ANCHOR)
             yield self._context_ca(original)
 
     def _backed_up_cluster(self, backup_id: str) -> Cluster | None:
-        """As `_original`, but one that is gone or in another region is described by what the backup says of it."""
+        """Return a backup's cluster; one that is gone or in another region is described from the backup."""
         if not backup_id:
             return None
         try:
@@ -431,7 +431,7 @@ class ClusterUp(Service):
     def _users(
         self, cluster: Cluster, request: UpRequest, host: UpHost, *, awaits_admission: bool
     ) -> tuple[PlannedUser, tuple[PlannedUser, ...]]:
-        """The first admin, and the other users that the cluster may lack; a restore creates none."""
+        """Return the first admin, and the other users that the cluster may lack; a restore creates none."""
         users = self._wanted_users(cluster, request, host.name)
         _check_distinct(users)
         if request.new.backup:
@@ -492,7 +492,7 @@ class ClusterUp(Service):
         return f"save a new password of {user} in {passwords.says(sink, user)}"
 
     def _peers(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> tuple[str, ...]:
-        """Whom the security group is to allow: those named, else the client hosts of a cluster that is made here."""
+        """Return whom the security group is to allow: those named, else the hosts of a cluster that is made here."""
         groups = self.use(AwsClusterGroups)
         if request.peers:
             return groups.not_admitted(cluster, request.peers)
@@ -504,7 +504,7 @@ class ClusterUp(Service):
         return groups.not_admitted(cluster, prefixes)
 
     def _is_being_made(self, cluster: Cluster) -> bool:
-        """Whether this plan creates the cluster, or an earlier one did and stopped before it admitted the hosts."""
+        """Return whether this plan creates the cluster, or an earlier one did and stopped before admitting hosts."""
         if not cluster.cluster_id:
             return True
         for operation in self.connection.operations.all():
@@ -591,7 +591,7 @@ def _check_distinct(users: Sequence[PlannedUser]) -> None:
 
 
 def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]:
-    """What keeps a cluster that exists from becoming the one that was asked for."""
+    """Yield what keeps a cluster that exists from becoming the one that was asked for."""
     name = cluster.cluster_id
     mode = new.mode
     backup_id = new.backup.rpartition("/")[2]

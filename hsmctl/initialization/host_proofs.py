@@ -38,7 +38,7 @@ class Proofs:
         return Proofs((*self.preconditions, *other.preconditions), (*self.warnings, *other.warnings))
 
     def waivable(self) -> Proofs:
-        """The same findings about a host that the operator can do without."""
+        """Return the same findings about a host that the operator can do without."""
         checks = (
             replace(check, fix=check.fix + "; or " + waive(ALLOW_UNREACHABLE), waiver=ALLOW_UNREACHABLE)
             for check in self.preconditions
@@ -46,11 +46,11 @@ class Proofs:
         return Proofs(tuple(checks), self.warnings)
 
     def with_fix(self, fix: str) -> Proofs:
-        """The same findings with one fix for all."""
+        """Return the same findings with one fix for all."""
         return Proofs(tuple(replace(check, fix=fix) for check in self.preconditions), self.warnings)
 
     def as_warnings(self) -> Proofs:
-        """The same findings about something that must not stop the plan."""
+        """Return the same findings about something that must not stop the plan."""
         failures = (f"{check.refusal}: {check.why}" for check in self.preconditions if not check.holds)
         return Proofs(warnings=(*failures, *self.warnings))
 

@@ -69,7 +69,7 @@ class Initializations(Service):
     """Initializes clusters, and runs the steps of its plans."""
 
     def standing(self, cluster: Cluster) -> InitializationStatus:
-        """The current step of the initialization and the next one."""
+        """Return the current step of the initialization and the next one."""
         return initialization_status(cluster, self._store.load(cluster.cluster_id), self._csr_sha256(cluster))
 
     def fetch(self, cluster: Cluster, *, restart: bool = False) -> Initialization:
@@ -257,7 +257,7 @@ class Initializations(Service):
         return Proofs((shown,), certificate_warnings(certificate.expires, anchor_expires, self.clock.now()))
 
     def is_signed_anew(self, cluster_id: str, choice: Mapping[str, str]) -> bool:
-        """Whether the offline CA of the stored certificate has signed another one since, such as a longer one."""
+        """Return whether the stored certificate's offline CA has signed another one since, such as a longer one."""
         if "signed" not in choice:
             return False
         initialization = self._store.load(cluster_id)
@@ -270,7 +270,7 @@ class Initializations(Service):
         return anchor_sha256 == initialization.anchor_sha256 and signed_sha256 != initialization.signed_sha256
 
     def runners(self) -> Mapping[str, Runner]:
-        """The runner of each step of an initialization."""
+        """Return the runner of each step of an initialization."""
         return {
             ClusterAction.CHECK_CA: Runner(
                 self._run_check_ca,
@@ -295,7 +295,7 @@ class Initializations(Service):
         return Submission(host=self.use(UpHosts).activating_name(cluster), waived=allow_unreachable or None)
 
     def _plan(self, cluster: Cluster, steps: tuple[Step, ...], proofs: Proofs, allow_unreachable: str) -> Plan:
-        """Another machine may activate the cluster, so every check of the host can be waived, and a taken one warns."""
+        """Build the plan. Host checks can be waived, and a taken host warns: another machine may do activation."""
         (submission,) = (Submission.of(step.inputs) for step in steps if step.action == ClusterAction.INITIALIZE)
         title = f"initialize {cluster.cluster_id}"
         if submission.host is None:
@@ -387,7 +387,7 @@ class Initializations(Service):
         return {}
 
     def _find_submission(self, _: Step, results: StepResults) -> StepResults | None:
-        """Done if the cluster was initialized with our certificate.
+        """Report the step as done if the cluster was initialized with our certificate.
 
         Raises:
             Conflict: it was initialized with another certificate.
@@ -413,7 +413,7 @@ class Initializations(Service):
         self._certificates.check_signed(cluster.certificates.csr or "", *documents, self.clock.now())
 
     def _ca_to_confirm(self, anchor: str | None) -> tuple[Precondition, ...]:
-        """The CA that the cluster will trust forever, if it is known."""
+        """Return the CA that the cluster will trust forever, if it is known."""
         if not anchor:
             return ()
         ca = self._certificates.describe(anchor)

@@ -35,7 +35,7 @@ class GroupLeftovers(Service):
     """Reads the security groups that a deleted cluster has left."""
 
     def naming(self, group_id: str) -> list[str]:
-        """The group itself if it still exists, and the groups with a rule that names it."""
+        """Return the group itself if it still exists, and the groups with a rule that names it."""
         with translated("ec2:DescribeSecurityGroups"):
             groups = rows(self.aws.client("ec2").describe_security_groups, "SecurityGroups")
         return [group["GroupId"] for group in groups if group_id in (group["GroupId"], *_named_groups(group))]
@@ -164,7 +164,7 @@ def _named_groups(group: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _removal(place: str, region: str) -> str:
-    """The command that removes a stored password; advice where the place can hold more, or no command is certain."""
+    """Return the command that removes a stored password; advice if the place can hold more, or none is certain."""
     kind, _, where = place.partition(":")
     if kind == "file":
         return shlex.join(("rm", where))

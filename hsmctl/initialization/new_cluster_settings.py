@@ -29,7 +29,7 @@ class NewClusterSettings(Service):
         hosts: Sequence[str] = (),
         inherited: NewSettings | None = None,
     ) -> NewSettings | None:
-        """The file of the chosen CA and the cluster's own `hosts`, together with what is `inherited`."""
+        """Return the file of the chosen CA and the cluster's own `hosts`, together with what is `inherited`."""
         values = dict(inherited.values) if inherited else {}
         subjects = [inherited.about] if inherited else []
         ca_file = authority.get("certificate") or authority.get("anchor")
@@ -81,7 +81,7 @@ class NewClusterSettings(Service):
         return new_section(self.context, cluster)
 
     def _may_hold(self, source: Source, user: str) -> bool:
-        """Whether a place is not known to be empty."""
+        """Return whether a place is not known to be empty."""
         passwords = self.use(Passwords)
         place = passwords.place_of(source, user)
         return place in ("", FROM_CONTEXT) or passwords.storage(place, user).read() is not None

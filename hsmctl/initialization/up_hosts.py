@@ -47,18 +47,18 @@ class UpHost:
 
     @property
     def name(self) -> str:
-        """Its name in the context."""
+        """Return its name in the context."""
         return self.state.host
 
     @property
     def can_be_switched(self) -> bool:
-        """Whether no component has several clusters, of which hsmctl could not choose the one to replace."""
+        """Return whether no component has several clusters, of which hsmctl could not choose the one to replace."""
         configurations = (component.configuration for component in self.state.components if component.own_tool)
         return all(len(configuration.clusters) <= 1 for configuration in configurations if configuration)
 
     @property
     def has_cli(self) -> bool:
-        """Whether it has a configuration of cloudhsm-cli; a host can have the library alone."""
+        """Return whether it has a configuration of cloudhsm-cli; a host can have the library alone."""
         return any(component.name == "cli" for component in self.state.components)
 
 
@@ -79,7 +79,7 @@ class UpHosts(Service):
     """Reads the client hosts of a cluster, and takes none from another cluster unasked."""
 
     def choose(self, cluster: Cluster, *, may_switch: bool) -> ChosenHosts:
-        """The main host is the first with cloudhsm-cli that is free, else the first.
+        """Choose the main host: the first with cloudhsm-cli that is free, else the first.
 
         `may_switch` frees the cluster's first host, and all that its own table in the context lists.
 
@@ -129,7 +129,7 @@ class UpHosts(Service):
         return ChosenHosts(main=main, others=others, warnings=tuple(warnings), to_list=to_list)
 
     def activating_name(self, cluster: Cluster) -> str | None:
-        """The host that would activate the cluster: the main one, or the first if that is unknown; None without any."""
+        """Return the host that would activate the cluster: the main one, else the first; None without any."""
         names = self.connection.host_names(cluster)
         if len(names) > 1:
             with suppress(HsmctlError):
@@ -137,7 +137,7 @@ class UpHosts(Service):
         return next(iter(names), None)
 
     def activation_check(self, name: str, cluster: Cluster) -> Precondition:
-        """The host that `activating_name` chose can be given to the cluster without leaving another."""
+        """Check that the host that `activating_name` chose can be given to the cluster without leaving another."""
         check = Precondition(
             what=f"{name} is free to activate the cluster",
             problem="no client host could activate the cluster",
@@ -153,14 +153,14 @@ class UpHosts(Service):
         return replace(check, holds=True)
 
     def new_host_advice(self, cluster: Cluster) -> str:
-        """How to give the cluster a client host of its own."""
+        """Return how to give the cluster a client host of its own."""
         advice = "add a host with cloudhsm-cli that serves no other cluster: " + set_client(NAME, host=HOST)
         if self._listed_names(cluster):
             advice += ", then " + new_section(self.context, cluster).command({"clients": NAME}, add=True)
         return advice
 
     def judged(self, state: ClientState, cluster: Cluster) -> UpHost:
-        """What a host's configuration means for the cluster."""
+        """Return what a host's configuration means for the cluster."""
         trusts_cluster = all(self.issued(pem, cluster) for pem in state.ca_files.values())
         is_configured = has_addresses(state, cluster) and trusts_cluster and not needs_signature(cluster)
         use = other_use(state, cluster)
@@ -172,13 +172,13 @@ class UpHosts(Service):
         return UpHost(state=state, use=use, is_configured=is_configured)
 
     def issued(self, pem: str, cluster: Cluster) -> bool:
-        """Whether this is the certificate of the cluster's CA; any certificate is, if the cluster has none yet."""
+        """Return whether this is the certificate of the cluster's CA; any is, if the cluster has none yet."""
         with suppress(Conflict):
             return bool(self.use(CustomerCas).ends(pem, cluster))
         return False
 
     def _doubt(self, host: UpHost, cluster: Cluster) -> str:
-        """Why a host that seems free is not taken unasked; empty if it is."""
+        """Return why a host that seems free is not taken unasked; empty if it is."""
         if host.is_configured:
             return ""
         if host.name not in self._listed_names(cluster):
@@ -189,12 +189,12 @@ class UpHosts(Service):
         return sign_of_use(host.state, cluster, has_other_ca=has_other_ca)
 
     def _own_operations(self) -> list[Operation]:
-        """All contexts share the journal, and the cluster of another account may be parked rather than gone."""
+        """Return this account's operations: the journal is shared, and another's cluster may be parked, not gone."""
         accounts = ("", self.account.caller().account)
         return [operation for operation in self.connection.operations.all() if operation.plan.account in accounts]
 
     def _is_same_client(self, state: ClientState, other: ClientState) -> bool:
-        """Whether two hosts are two ways to the same files."""
+        """Return whether two hosts are two ways to the same files."""
         paths = [component.path for component in state.components]
         other_paths = [component.path for component in other.components]
         return self.context.conveniences.one_machine and paths == other_paths
@@ -208,13 +208,13 @@ class UpHosts(Service):
 
 
 def left_out_warning(host: str, why: str, cluster: Cluster) -> str:
-    """The warning about a host that is not set up, with the command that sets it up."""
+    """Return the warning about a host that is not set up, with the command that sets it up."""
     command = Command("client fix", host, cluster=cluster.cluster_id or cluster.name)
     return f"{host} is not set up: {why}; to give it to this cluster later: " + command
 
 
 def change_checks(host: UpHost, new_host_advice: str) -> Iterator[Precondition]:
-    """The client host can be changed, and doing so takes no other cluster away from its applications."""
+    """Check that the client host can be changed, and doing so takes no other cluster away from its applications."""
     name = host.name
     yield Precondition(
         what=f"the CloudHSM client of {name} can be changed",
@@ -239,7 +239,7 @@ def change_checks(host: UpHost, new_host_advice: str) -> Iterator[Precondition]:
 
 
 def ca_file_checks(host: UpHost, cluster: Cluster, anchor: str | None) -> Iterator[Precondition]:
-    """Every CA file of the host gets `anchor`, which is None for a CA that is yet to be made."""
+    """Check that every CA file of the host gets `anchor`, which is None for a CA that is yet to be made."""
     name = host.name
     for entry in foreign_side_entries(host.state, cluster):
         installed_pem = host.state.ca_files.get(entry.ca_file, "")

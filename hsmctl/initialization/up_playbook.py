@@ -66,7 +66,7 @@ class UpSteps(Service):
     """The steps of `cluster up`, and those of clusters that it shares."""
 
     def playbook(self) -> Playbook:
-        """How to run them. Each of its own steps does only what is missing, so it can be repeated."""
+        """Return the playbook of `cluster up`. Its own steps do only what is missing, so they can be repeated."""
         cluster_playbook = self.use(AllClusterSteps).playbook()
         create = cluster_playbook.runners[ClusterAction.CREATE_HSM]
         create_cluster = cluster_playbook.runners[ClusterAction.CREATE_CLUSTER]
@@ -93,7 +93,7 @@ class UpSteps(Service):
         return replace(cluster_playbook, runners=runners, resuming=self.use(UpResumption).check_again)
 
     def _create_cluster(self, create: Run, step: Step, results: StepResults) -> Wait[StepResults]:
-        """AWS accepts a second cluster with the same name."""
+        """Create the cluster unless its name is taken: AWS would accept a second one with the same name."""
         name = tags_of(step)["Name"]
         if namesake := self.use(ClusterUp).find(name):
             why = f"{namesake.cluster_id} was created since this operation was planned"
@@ -136,7 +136,7 @@ class UpSteps(Service):
         yield from self._new_password_secrets(step, operation)
 
     def _check_secrets(self, _: Step, operation: Operation) -> Iterator[StepSecret]:
-        """The password of the crypto user, unless this operation sets it."""
+        """Yield the password of the crypto user, unless this operation sets it."""
         steps = {record.step.action: record.step for record in operation.left}
         cluster = operation.found.get("cluster_id") or tags_of(steps[ClusterAction.CREATE_CLUSTER])["Name"]
         connection = self.connection.with_new_settings(operation.plan.settings)
@@ -186,7 +186,7 @@ class UpSteps(Service):
         return {"client": inputs.host}
 
     def _set_up_other_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """A host that fails does not keep the cluster from being finished; the result names it."""
+        """Set up a further host. If that fails, the cluster is still finished, and the result names the host."""
         host = ClientInputs.of(step.inputs).host
         try:
             yield from self._set_up_client(step, results)
@@ -231,7 +231,7 @@ class UpSteps(Service):
         return {}
 
     def _forget_refusals(self, cluster: Cluster, user: str) -> None:
-        """A check that ran before the user existed was refused; that must not block the password that was just set."""
+        """Forget logins that were refused before the user existed, so that they do not block its new password."""
         breaker = self.connection.breaker
         refusals = [
             refusal
@@ -242,12 +242,12 @@ class UpSteps(Service):
             breaker.reset(refusals)
 
     def _check_with_settings(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """A restored cluster needs the passwords of its original, also if they are not saved for it."""
+        """Check a restored cluster with the passwords of its original, also if they are not saved for it."""
         connection = self.connection.with_new_settings(NewSettings.of(step.inputs))
         return connection.use(UpSteps).check_sync(step, results)
 
     def check_sync(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """CloudWatch has no counts of new HSMs yet, so only the client host is asked.
+        """Run a sync check through the client host alone, because CloudWatch has no counts of new HSMs yet.
 
         Raises:
             Partial: the HSMs differ, or not all of them were read.
@@ -278,7 +278,7 @@ class UpSteps(Service):
         return findings
 
     def _absent_users(self, cluster: Cluster, host: str) -> list[str]:
-        """The users in `crypto_users` that the cluster does not have; they own no key that the check could miss."""
+        """Return the users in `crypto_users` that the cluster lacks; they own no key that the check could miss."""
         context = self.connection.context_of(cluster)
         if not further_users(context):
             return []
@@ -308,7 +308,7 @@ def _ca_steps(state: ClientState, pem: str) -> list[Step]:
 
 
 def _only_refused_users(report: CoverageReport) -> list[str]:
-    """The users whose passwords were refused, if the check has found no other problem."""
+    """Return the users whose passwords were refused, if the check has found no other problem."""
     failed_logins = report.evidence.failed_logins
     users = [user for user, error in failed_logins.items() if isinstance(error, PinRefused | LoginBlocked)]
     for problem in report.problems:
@@ -334,7 +334,7 @@ def _old_passwords_warning(users: Sequence[str], cluster: Cluster) -> str:
 
 
 def _checks_availability(state: ClientState, cluster: Cluster) -> bool:
-    """Whether cloudhsm-cli on a host refuses keys that are not on two HSMs."""
+    """Return whether cloudhsm-cli on a host refuses keys that are not on two HSMs."""
     configurations = [component.configuration for component in state.components if component.name == "cli"]
     entries = [configuration.of(cluster.cluster_id) for configuration in configurations if configuration]
     return any(entry.availability_check for entry in entries if entry)
@@ -350,7 +350,7 @@ def _one_hsm_warning(host: str, cluster: Cluster) -> str:
 
 
 def _with_host(step: Step, plan: Plan) -> Step:
-    """Earlier versions did not store the host that must reach the HSM."""
+    """Add the host that must reach the HSM, which earlier versions did not store in the step."""
     return replace(step, inputs={"host": Ending.of(plan.steps[-1].inputs).host, **step.inputs})
 
 
@@ -361,7 +361,7 @@ def _with_settings(step: Step, plan: Plan) -> Step:
 
 
 def _with_switch(step: Step, plan: Plan) -> Step:
-    """Earlier versions stored the reason for taking a host only in the plan."""
+    """Add the reason for taking a host, which earlier versions stored only in the plan."""
     return replace(step, inputs={"switch": switch_reason(plan), **step.inputs})
 
 

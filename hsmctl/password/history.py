@@ -36,7 +36,7 @@ class ReplacedPasswords(Service):
     """Finds passwords by the changes in the journal."""
 
     def of_backup(self, backup: Backup) -> Iterator[str]:
-        """For each user, a sentence about where the password is that a cluster restored from the backup has."""
+        """Say for each user where the password is that a cluster restored from the backup has."""
         cluster_id = backup.source_cluster or backup.cluster_id
         changes = self._changes_since(backup)
         sources: dict[str, str] = {}
@@ -76,7 +76,7 @@ class ReplacedPasswords(Service):
         return None
 
     def _changes_since(self, backup: Backup) -> list[OldPassword]:
-        """The changes of stored passwords, on any cluster, oldest first."""
+        """Return the changes of stored passwords, on any cluster, oldest first."""
         changes = []
         for operation in self.connection.operations.all():
             if backup.created is None or operation.updated_at is None or operation.updated_at < backup.created:
@@ -86,7 +86,7 @@ class ReplacedPasswords(Service):
         return changes
 
     def _admin_source(self, cluster_id: str) -> str:
-        """Where the context reads the admin's password of a cluster, which may no longer exist."""
+        """Return where the context reads the admin's password of a cluster, which may no longer exist."""
         if cluster_id:
             with suppress(HsmctlError):
                 return source_text(self.connection.context_of(cluster_id).password_source(ADMIN_NAME))
@@ -94,7 +94,7 @@ class ReplacedPasswords(Service):
 
 
 def source_text(source: Source | None) -> str:
-    """A store in the form of --sink; empty for a source that stores nothing, such as a prompt or a command."""
+    """Return a store in the form of --sink; empty for a source that stores nothing, such as a prompt or a command."""
     if source is None or not source.is_writable:
         return ""
     return f"{source.kind}:{'/'.join(source.where)}"

@@ -96,7 +96,7 @@ def _sources_to_save(role: PolicyRole, context: Context) -> list[Source | None]:
 
 
 def _resources(source: Source, scope: PolicyScope) -> tuple[str, ...]:
-    """The ARNs that IAM compares with.
+    """Return the ARNs that IAM compares with.
 
     Secrets Manager ends the ARN of a secret with six random characters, and accepts one without them. A name can end
     like that too, so an ARN is allowed in both readings.

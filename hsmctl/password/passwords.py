@@ -43,7 +43,7 @@ class Passwords(Service):
     """Reads and saves passwords. A place is a text such as `file:/media/a/admin`, which plans store."""
 
     def place(self, user: str, sink: str, cluster: Cluster | str) -> str:
-        """The place that was typed, else the cluster's for this user; empty if the password is typed at a prompt."""
+        """Return the place that was typed, else the cluster's for this user; empty if a prompt asks for it."""
         if PLACEHOLDER in sink:
             named = self.account.anywhere(cluster) if isinstance(cluster, str) else cluster
             sink = sink.replace(PLACEHOLDER, placeholder_value(named.cluster_id, named.name))
@@ -57,7 +57,7 @@ class Passwords(Service):
         return Location(self.context.region, self.context.account_id)
 
     def place_of(self, source: Source | None, user: str) -> str:
-        """The place of a source of the context."""
+        """Return the place of a source of the context."""
         if source is None or source.kind is SourceKind.PROMPT:
             return ""
         if source.kind in (SourceKind.FD, SourceKind.COMMAND):
@@ -67,7 +67,7 @@ class Passwords(Service):
         return self.storage(f"{source.kind}:{'/'.join(source.where)}", user).word
 
     def storage(self, place: str, user: str) -> PasswordStorage:
-        """The storage of a place.
+        """Return the storage of a place.
 
         Raises:
             UsageError: no password can be saved there.
@@ -81,13 +81,13 @@ class Passwords(Service):
         return password_storage(place)
 
     def says(self, place: str, user: str) -> str:
-        """The place, for plans and messages."""
+        """Return the place, for plans and messages."""
         if place == FROM_CONTEXT:
             return "the source set in the context"
         return self.storage(place, user).says
 
     def has(self, place: str, user: str, cluster: Cluster | str | None) -> bool:
-        """Whether the place holds a password to set.
+        """Return whether the place holds a password to set.
 
         Raises:
             UsageError: it holds one that must not be set.
@@ -105,7 +105,7 @@ class Passwords(Service):
         return True
 
     def saved(self, place: str, user: str, cluster: Cluster | str | None) -> Secret:
-        """The password in a place.
+        """Return the password in a place.
 
         Raises:
             Conflict: the place is empty.
@@ -122,7 +122,7 @@ class Passwords(Service):
         return password
 
     def provided(self, place: str, user: str, cluster: Cluster | str | None, *, pending: bool = False) -> Wait[Secret]:
-        """The password to set: the one in the place, else a new one that is saved there; typed without a place.
+        """Return the password to set: the one in the place, else a new one that is saved there; typed without a place.
 
         With `pending` it is the user's next password, which is kept beside the place.
 
@@ -142,7 +142,7 @@ class Passwords(Service):
         return password
 
     def typed(self, user: str, cluster: Cluster | str | None) -> Secret:
-        """A new password that is typed twice.
+        """Return a new password that is typed twice.
 
         Raises:
             UsageError: CloudHSM does not accept it, or the two entries differ.
@@ -157,7 +157,7 @@ class Passwords(Service):
         return password
 
     def new_secrets(self, place: str, user: str, cluster: Cluster | str | None) -> Iterator[StepSecret]:
-        """What `provided` prompts for."""
+        """Yield what `provided` prompts for."""
         if not place:
             yield StepSecret(read=partial(self.typed, user, cluster), is_new=True)
 
@@ -233,13 +233,13 @@ def check_settable(password: Secret, where: str) -> None:
 
 
 def new_password() -> Secret:
-    """A random password of letters and digits."""
+    """Return a random password of letters and digits."""
     alphabet = string.ascii_letters + string.digits
     return Secret("".join(secrets.choice(alphabet) for _ in range(PASSWORD_LENGTH)))
 
 
 def place_uses(*places: str) -> Uses:
-    """The files and keyring entries among these places."""
+    """Return the files and keyring entries among these places."""
     parts = [place.partition(":") for place in places]
     return Uses(
         files=tuple(where for kind, _, where in parts if kind == "file"),

@@ -43,7 +43,7 @@ _DELETED = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SharedPlace:
-    """One place that serves a user of two clusters which are not copies of each other."""
+    """Names a password's place that serves a user of two clusters which are not copies of each other."""
 
     user: str
     clusters: tuple[str, str]
@@ -55,12 +55,12 @@ class PasswordPlaces(Service):
     """Knows the place of each password, and the other clusters that rely on it."""
 
     def source(self, cluster: Cluster | str, user: str) -> Source | None:
-        """Where the context reads a user's password, for changes or else for keys."""
+        """Return where the context reads a user's password, for changes or else for keys."""
         context = self.connection.context_of(cluster)
         return context.password_source(user) or sources_by_user(context.user, context).get(user)
 
     def stored_password(self, cluster: Cluster, user: str, source: Source | None) -> StoredPassword:
-        """A source of the context with its other readers and the last change of its password. No host is asked.
+        """Describe a stored password: who else reads it, and when it last changed. No host is asked.
 
         Raises:
             HsmctlError: the journal or the clusters cannot be read.
@@ -76,11 +76,11 @@ class PasswordPlaces(Service):
         )
 
     def readers(self, cluster: Cluster, user: str, source: Source | None) -> list[Cluster]:
-        """The other clusters of the region whose settings name the same store or command for this user."""
+        """Return the other clusters of the region whose settings name the same store or command for this user."""
         return self._readers_of(cluster, user, _identity(source))
 
     def other_owners(self, cluster: Cluster, user: str, source: Source | None) -> list[str]:
-        """The clusters whose password the source may hold: its readers that have the user, or those it was set on."""
+        """Return the clusters whose password the source may hold: readers with that user, or those it was set on."""
         readers = self.readers(cluster, user, source)
         owners = [_title(other) for other in readers if self._may_have_user(other, user)]
         owners += self._contexts_elsewhere(user, _identity(source))
@@ -90,7 +90,7 @@ class PasswordPlaces(Service):
         return sorted(set_on)
 
     def shared_by_unrelated(self, clusters: Sequence[Cluster]) -> list[SharedPlace]:
-        """The places that serve two of these clusters, although nothing says that they have the same password."""
+        """Find the places that serve two of these clusters, although nothing says that their password is the same."""
         shared: dict[tuple[str, str], SharedPlace] = {}
         oldest_first = sorted(clusters, key=lambda cluster: str(cluster.created))
         for older, newer in combinations(oldest_first, 2):
@@ -111,7 +111,7 @@ class PasswordPlaces(Service):
         return list(shared.values())
 
     def own_place_command(self, cluster: Cluster, user: str, place: str = PASSWORD_SOURCE) -> Command:
-        """The command that names a place for this cluster alone, also if it is the only one so far."""
+        """Return the command that names a place for this cluster alone, also if it is the only one so far."""
         context = self.connection.context_of(cluster)
         if not context.user and user not in context.passwords:
             for token in context.tokens:
@@ -121,7 +121,7 @@ class PasswordPlaces(Service):
         return section.command(self.settings(cluster, section, user, place))
 
     def missing_place_command(self, cluster_id: str, *users: str) -> Command:
-        """The command that says where passwords are which a cluster lacks, without effect on other clusters.
+        """Return the command that says where passwords are which a cluster lacks, without effect on other clusters.
 
         A cluster that has yet to be created is given by its name.
         """
@@ -132,20 +132,20 @@ class PasswordPlaces(Service):
         return _command(section, values)
 
     def missing_login_hint(self, cluster_id: str) -> str:
-        """What to do if a cluster has no crypto user whose password can be read without a prompt."""
+        """Return what to do if a cluster has no crypto user whose password can be read without a prompt."""
         if user := self.connection.context_of(cluster_id).user:
             return "say where the crypto user's password is stored: " + self.missing_place_command(cluster_id, user)
         return "add a crypto user to the context: " + _command(self.section(cluster_id), _ANY_LOGIN)
 
     def mfa_hint(self, cluster_id: str, user: str) -> str:
-        """What lets the checks of a cluster pass beside a crypto user with MFA, whose keys they cannot list."""
+        """Return what lets the checks of a cluster pass beside a crypto user with MFA, whose keys they cannot list."""
         section = self.section(cluster_id)
         if user == self.connection.context_of(cluster_id).user.lower():
             return "name a crypto user without MFA: " + _command(section, _ANY_LOGIN)
         return "compare its keys by count: " + _command(section, self.count_only_settings(cluster_id, section, user))
 
     def count_only_settings(self, cluster_id: str, section: ClusterSection | None, user: str) -> dict[str, str]:
-        """The values for a section, or for the context, after which no check needs the keys of a further user."""
+        """Return the values for a section or the context after which no check needs the keys of a further user."""
         counted = dict.fromkeys((*self.table(section).count_only_users, user))
         values = {"count_only_users": ",".join(counted)}
         named = self.connection.context_of(cluster_id).crypto_users
@@ -154,13 +154,13 @@ class PasswordPlaces(Service):
         return values
 
     def table(self, section: ClusterSection | None) -> Context | ClusterEntry:
-        """What is written in a section, or in the context itself."""
+        """Return what is written in a section, or in the context itself."""
         if section:
             return self.context.cluster.get(section.like or section.name, ClusterEntry())
         return self.context
 
     def section(self, cluster_id: str) -> ClusterSection | None:
-        """Where a hint puts a cluster's setting; None for the only cluster. Only a section by name costs a request."""
+        """Return where a hint puts a cluster's setting; None for the only one. A section by name costs a request."""
         if not cluster_id:
             return None
         if not self.context.cluster:
@@ -173,14 +173,14 @@ class PasswordPlaces(Service):
         return own_section(self.context, self.account.anywhere(cluster_id), self.account.described)
 
     def settings(self, cluster: Cluster | str, section: ClusterSection | None, user: str, place: str) -> dict[str, str]:
-        """The values for a section, or for the context, after which both checks and changes read this place."""
+        """Return the values for a section, or for the context, after which both checks and changes read this place."""
         values = {password_key(self.connection.context_of(cluster).user, user): place}
         if user.lower() in self.table(section).passwords:
             values[f"passwords.{user}"] = place
         return values
 
     def sole_use(self, cluster: Cluster, user: str, place: str) -> Precondition:
-        """The precondition for replacing a password: no other cluster is logged in to with it."""
+        """Check that no other cluster logs in with a password that is about to be replaced."""
         where = self.use(Passwords).says(place, user)
         readers = [other for other in self._readers_of(cluster, user, place) if self._may_have_user(other, user)]
         why = ""
@@ -232,7 +232,7 @@ class PasswordPlaces(Service):
                     )
 
     def needs_copy(self, cluster: Cluster, user: str, role: Role, place: str) -> bool:
-        """Whether a stored value may be needed elsewhere, even if it is of no use for this cluster.
+        """Return whether a stored value may be needed elsewhere, even if it is of no use for this cluster.
 
         Backups need an admin's. Any cluster can be a clone, also one in another region or outside the context.
         """
@@ -241,7 +241,7 @@ class PasswordPlaces(Service):
         return any(self._is_among(place, _places(context, user), Location()) for context in self._other_contexts())
 
     def reuse_warnings(self, cluster: Cluster, user: str, place: str) -> Iterator[str]:
-        """A warning if the password in a place, which a user of this cluster is to get, is another cluster's."""
+        """Yield a warning if the password in a place, which a user of this cluster is to get, is another cluster's."""
         if not place or not self.use(Passwords).has(place, user, cluster):
             return
         owners = {reader.cluster_id for reader in self._readers_of(cluster, user, place)}
@@ -253,7 +253,7 @@ class PasswordPlaces(Service):
             )
 
     def _clusters_set_from(self, place: str) -> set[str]:
-        """The ids of the clusters that got the password in a store, according to the journal."""
+        """Return the ids of the clusters that got the password in a store, according to the journal."""
         if place in ("", FROM_CONTEXT):
             return set()
         operations = self.use(Passwords).operations_that_set(place)
@@ -270,7 +270,7 @@ class PasswordPlaces(Service):
         return titles
 
     def _is_among(self, place: str, places: set[str], their_home: Location | None = None) -> bool:
-        """Whether a place is one of these in any spelling; by default their names are looked up as this context's."""
+        """Return whether a place is one of these in any spelling; by default names are looked up in this context."""
         home = self.use(Passwords).home
         return any(is_same_place(real_place(place), home, other, their_home or home) for other in places)
 
@@ -299,7 +299,7 @@ class PasswordPlaces(Service):
         return has_same_account or context.profile == self.context.profile
 
     def _other_clusters(self, cluster: Cluster) -> list[Cluster]:
-        """The other clusters of the region that have users."""
+        """Return the other clusters of the region that have users."""
         clusters = self.account.described()
         return [other for other in clusters if other.cluster_id != cluster.cluster_id and _has_users(other)]
 
@@ -309,14 +309,14 @@ class PasswordPlaces(Service):
         return [context for name, context in read(config_path()).items() if name != self.context.name]
 
     def _may_have_user(self, cluster: Cluster, user: str) -> bool:
-        """Whether a cluster has the user, or cannot be asked."""
+        """Return whether a cluster has the user, or cannot be asked."""
         with suppress(HsmctlError), self.connection.console.open(cluster.cluster_id) as console:
             return any(listed_user.name == user for listed_user in console.users())
         return True
 
 
 def sources_by_user(user: str, table: Context | ClusterEntry) -> dict[str, Source]:
-    """The source of each password in a context or a section whose crypto user is `user`."""
+    """Return the source of each password in a context or a section whose crypto user is `user`."""
     if user and table.password:
         return {**table.passwords, user.lower(): table.password}
     return dict(table.passwords)
@@ -327,13 +327,13 @@ def _command(section: ClusterSection | None, values: Mapping[str, str]) -> Comma
 
 
 def _users(context: Context) -> set[str]:
-    """The users whose passwords a context may name; one is empty for a token without users."""
+    """Return the users whose passwords a context may name; one is empty for a token without users."""
     names = (*context.passwords, context.user, *(token.user for token in context.tokens))
     return {name.lower() for name in names}
 
 
 def _places(context: Context, user: str, cluster_id: str = "") -> set[str]:
-    """Where a context reads the password of a user; of its tokens only those of the cluster, if one is given."""
+    """Return where a context reads the password of a user; of its tokens only those of the cluster, if one is given."""
     sources = [context.passwords.get(user)]
     if context.user.lower() == user:
         sources.append(context.password)
@@ -343,7 +343,7 @@ def _places(context: Context, user: str, cluster_id: str = "") -> set[str]:
 
 
 def _identity(source: Source | None) -> str:
-    """A text that is equal for sources of the same value; empty for one that is given anew in each run.
+    """Return a text that is equal for sources of the same value; empty for one that is given anew in each run.
 
     It is not to be shown, because the arguments of a command may be secret.
     """
@@ -357,7 +357,7 @@ def _title(cluster: Cluster) -> str:
 
 
 def _are_copies(first: Cluster, second: Cluster) -> bool:
-    """Whether both descend from one cluster, whose certificate every backup keeps."""
+    """Return whether both descend from one cluster, whose certificate every backup keeps."""
     return bool(first.certificates.cluster) and first.certificates.cluster == second.certificates.cluster
 
 

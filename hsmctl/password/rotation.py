@@ -28,7 +28,7 @@ class PasswordRotation(Service):
     """The moves of a password within its store. Each can be repeated, and ends when the store shows it."""
 
     def copy_suffix(self, storage: PasswordStorage) -> str:
-        """The suffix for a copy of the stored password: that of a copy which a refused change left, else a new one."""
+        """Return the suffix for a copy of the password: that of a copy which a refused change left, else a new one."""
         for operation in self.connection.operations.all():
             if operation.state is not OperationState.REFUSED or not operation.plan.steps:
                 continue
@@ -43,7 +43,7 @@ class PasswordRotation(Service):
         return self.new_suffix()
 
     def new_suffix(self) -> str:
-        """A suffix that no copy has."""
+        """Return a suffix that no copy has."""
         return f"{dated_suffix(self.clock.now())}-{secrets.token_hex(2)}"
 
     def keep(self, storage: PasswordStorage, suffix: str) -> Wait[PasswordStorage]:
@@ -76,7 +76,7 @@ class PasswordRotation(Service):
         return password
 
     def has_stale(self, storage: PasswordStorage) -> bool:
-        """Whether a password is pending, other than one that is known never to have been set."""
+        """Return whether a password is pending, other than one that is known never to have been set."""
         password = storage.pending().read()
         if password is None:
             return False
@@ -85,7 +85,7 @@ class PasswordRotation(Service):
         return all(operation.found.get(FINGERPRINT) != fingerprint(password) for operation in refused_operations)
 
     def setting_of_pending(self, storage: PasswordStorage) -> StepRecord | None:
-        """The step that has, or may have, set the pending password, unless that password is in place too."""
+        """Return the step that has, or may have, set the pending password, unless that password is in place too."""
         password = storage.pending().read()
         if password is None or holds(storage, password):
             return None
@@ -95,7 +95,7 @@ class PasswordRotation(Service):
         return None
 
     def staged(self, storage: PasswordStorage, expected_fingerprint: str) -> Wait[Secret]:
-        """The password with this fingerprint: pending, or already in place.
+        """Return the password with this fingerprint: pending, or already in place.
 
         Raises:
             Conflict: another password is pending.
@@ -138,7 +138,7 @@ class PasswordRotation(Service):
 
 
 def allowed_suffix(storage: PasswordStorage, suffix: str) -> str:
-    """This suffix for a copy; if IAM does not allow that copy, the suffix of the version that the store keeps.
+    """Return this suffix for a copy or, if IAM forbids that copy, that of the version which the store keeps.
 
     Raises:
         Denied: the copy is not allowed, and the store keeps no version.
@@ -153,7 +153,7 @@ def allowed_suffix(storage: PasswordStorage, suffix: str) -> str:
 
 
 def is_filled(storage: PasswordStorage) -> bool:
-    """Whether something is stored, also if it is no usable password."""
+    """Return whether something is stored, also if it is no usable password."""
     try:
         return storage.read() is not None
     except UsageError:
@@ -161,7 +161,7 @@ def is_filled(storage: PasswordStorage) -> bool:
 
 
 def has_password(storage: PasswordStorage) -> bool:
-    """Whether a usable password is stored, which every earlier backup needs."""
+    """Return whether a usable password is stored, which every earlier backup needs."""
     try:
         return storage.read() is not None
     except UsageError:
@@ -169,7 +169,7 @@ def has_password(storage: PasswordStorage) -> bool:
 
 
 def holds(storage: PasswordStorage, password: Secret) -> bool:
-    """Whether this password is stored, and not another or an unusable one."""
+    """Return whether this password is stored, and not another or an unusable one."""
     try:
         return storage.read() == password
     except UsageError:
@@ -177,10 +177,10 @@ def holds(storage: PasswordStorage, password: Secret) -> bool:
 
 
 def fingerprint(password: Secret) -> str:
-    """Identifies a generated password in the journal; 142 random bits cannot be guessed from it."""
+    """Identify a generated password for the journal; its 142 random bits cannot be guessed from this."""
     return password.fingerprint(_FINGERPRINT_KEY)[:16]
 
 
 def dated_suffix(moment: datetime) -> str:
-    """The suffix of a copy that is made at this time, in UTC."""
+    """Return the suffix of a copy that is made at this time, in UTC."""
     return f"{REPLACED_SUFFIX}{moment:%Y%m%dT%H%M%SZ}"

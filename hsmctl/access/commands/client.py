@@ -308,14 +308,14 @@ noun = Noun("client", "Check and configure client hosts.", list_clients, check, 
 
 
 def _select_cluster(session: Session, name: str | None) -> Cluster:
-    """The cluster that is meant. Hosts are often set up between its initialization and its activation."""
+    """Return the cluster that is meant. Hosts are often set up between its initialization and its activation."""
     cluster = session.connection.account.only(name)
     session.out.risk = risk_of(cluster)
     return cluster
 
 
 def _key_hosts(session: Session, cluster: str | None) -> tuple[str, ...]:
-    """The client hosts of the cluster, or without one those of the context."""
+    """Return the client hosts of the cluster, or without one those of the context."""
     connection = session.connection
     target = _select_cluster(session, cluster) if cluster else None
     return connection.host_names(target, connection.clients.names())
@@ -355,7 +355,7 @@ def _plan_for_hosts(
     verb_name: str,
     plan_one: Callable[[Cluster, str], Plan],
 ) -> Plan:
-    """The plan for one host, for several, or without names for all. A single host may be followed by its cluster."""
+    """Plan for one host, for several, or without names for all. A single host may be followed by its cluster."""
     known_hosts = {client.name for client in session.connection.context.clients}
     if cluster is None and not known_hosts.issuperset(hosts[1:]):
         cluster = session.trailing_cluster(hosts)
@@ -370,7 +370,7 @@ def _plan_for_hosts(
 
 
 def _pair(certificate: str | None, key: str | None) -> CertificatePaths | None:
-    """The client certificate and its key, if they were given.
+    """Return the client certificate and its key, if they were given.
 
     Raises:
         UsageError: only one of them was given.
@@ -409,7 +409,7 @@ def _row(finding: ClientFinding) -> FindingRow:
 
 
 def _unreadable_row(name: str, failed: Failed) -> FindingRow:
-    """A host that could not be read. It never counts as correctly configured."""
+    """Return the row of a host that could not be read. It never counts as correctly configured."""
     says = str(failed.error)
     fix = failed.error.hint or None
     return FindingRow(host=name, component="host", what="reached", level="unknown", says=says, fix=fix)
@@ -473,12 +473,12 @@ def _key_operations_lines(results: Sequence[KeyOperations]) -> Iterator[str]:
 
 
 def _is_covered_by_fix(fix: str | None) -> bool:
-    """Whether `client fix` does what this fix does."""
+    """Return whether `client fix` does what this fix does."""
     return isinstance(fix, Command) and fix.verb in ("client configure", "client install-ca") and not fix.options
 
 
 def _merge_components(rows: Sequence[FindingRow]) -> list[FindingRow]:
-    """One row for what is wrong with several components of a host in the same way."""
+    """Return one row for what is wrong with several components of a host in the same way."""
     components_by_cause: dict[FindingRow, list[str]] = {}
     for row in rows:
         components_by_cause.setdefault(replace(row, component=""), []).append(row.component)
@@ -486,7 +486,7 @@ def _merge_components(rows: Sequence[FindingRow]) -> list[FindingRow]:
 
 
 def _summary(document: ClientCheck) -> str:
-    """The verdict in a sentence."""
+    """Return the verdict in a sentence."""
     errors = sum(row.level == FindingLevel.BAD for row in document.findings)
     warnings = sum(row.level == FindingLevel.WARN for row in document.findings)
     clients = counted(document.hosts, "client")

@@ -39,7 +39,7 @@ def noun(session: Session, text: tuple[str, ...]) -> int:
 
 
 def _standard_input() -> str:
-    """Standard input.
+    """Read standard input, unless it is a terminal.
 
     Raises:
         UsageError: it is a terminal, or too long.

@@ -208,7 +208,7 @@ def _users(session: Session) -> UserAccounts:
 
 
 def document(listing: Users) -> UserList:
-    """The document of a list of users."""
+    """Return the document of a list of users."""
     return UserList(
         cluster_id=listing.cluster_id,
         host=listing.host,
@@ -231,7 +231,7 @@ def _row(user: HsmUser) -> UserRow:
 
 
 def _warnings(listing: Users) -> tuple[str, ...]:
-    """A warning if the client host does not see every HSM."""
+    """Return a warning if the client host does not see every HSM."""
     members = listing.active + listing.degraded
     if listing.connected >= members:
         return ()

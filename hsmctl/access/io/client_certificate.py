@@ -44,7 +44,7 @@ class ClientCertificates:
         return text
 
     def ends(self, certificate: str) -> datetime:
-        """When a certificate in PEM expires.
+        """Return when a certificate in PEM expires.
 
         Raises:
             UsageError: it is not a certificate.
@@ -92,7 +92,7 @@ def _is_issued_by_anchor(certificate: x509.Certificate, anchor: str) -> bool:
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:
-    """Whether the basic constraints mark it as a CA."""
+    """Return whether the basic constraints mark it as a CA."""
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except x509.ExtensionNotFound:

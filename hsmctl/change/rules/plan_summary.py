@@ -14,7 +14,7 @@ _MOST_NAMED = 5
 
 
 def is_summarized(plan: Plan) -> bool:
-    """Whether the plan has too many steps about single keys to list them."""
+    """Return whether the plan has too many steps about single keys to list them."""
     return sum(bool(step.group) for step in plan.steps) > _MOST_LISTED
 
 

@@ -43,17 +43,17 @@ class Precondition:
 
     @classmethod
     def to_compare(cls, what: str, sha256: str) -> Precondition:
-        """One that only a person can judge, by comparing a fingerprint."""
+        """Return a precondition that only a person can judge, by comparing a fingerprint."""
         return cls(what=what, holds=True, why=f"SHA-256 {sha256}", inputs={"compared_sha256": sha256})
 
     @property
     def fingerprint(self) -> str:
-        """The SHA-256 that the operator must compare, if any."""
+        """Return the SHA-256 that the operator must compare, if any."""
         return self.inputs.get("compared_sha256", "")
 
     @property
     def met(self) -> bool:
-        """Whether it holds or was waived."""
+        """Return whether it holds or was waived."""
         return self.holds or bool(self.waived)
 
     @property
@@ -63,7 +63,7 @@ class Precondition:
 
     @property
     def refusal(self) -> str:
-        """What the error says if it is not met."""
+        """Return what the error says if it is not met."""
         if self.unknown:
             return f"cannot check that {self.what}"
         return self.problem or f"requirement not met: {self.what}"
@@ -83,7 +83,7 @@ class Precondition:
         return replace(self, inputs={**self.inputs, **reasons})
 
     def waived_by(self, reason: str) -> Precondition:
-        """The precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""
+        """Return the precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""
         if self.holds or not self.waiver:
             return self
         return replace(self, waived=reason)

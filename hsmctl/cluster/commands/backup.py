@@ -85,7 +85,7 @@ class FreshnessRow:
 
 
 def backup_row(backup: Backup) -> BackupRow:
-    """The output row of a backup."""
+    """Return the output row of a backup."""
     return BackupRow(
         backup_id=backup.backup_id,
         arn=backup.arn or None,
@@ -105,7 +105,7 @@ def backup_row(backup: Backup) -> BackupRow:
 
 
 def inspected_backup(inspection: BackupDetails) -> BackupInspected:
-    """The output of `backup inspect`."""
+    """Return the output of `backup inspect`."""
     backup = inspection.backup
     # AWS restores an hsm1.medium backup to hsm2m.medium in FIPS mode.
     return BackupInspected(
@@ -118,7 +118,7 @@ def inspected_backup(inspection: BackupDetails) -> BackupInspected:
 
 
 def freshness_row(backup_age: BackupAge) -> FreshnessRow:
-    """The output row of a cluster's newest backup."""
+    """Return the output row of a cluster's newest backup."""
     newest = backup_age.newest
     age_seconds = None
     if backup_age.age is not None:

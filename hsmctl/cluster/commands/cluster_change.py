@@ -255,7 +255,7 @@ verbs = (create, delete, wait, tag, untag, modify, scale)
 
 
 def parse_tags(arguments: tuple[str, ...]) -> dict[str, str]:
-    """The tags of `NAME=VALUE` arguments.
+    """Return the tags of `NAME=VALUE` arguments.
 
     Raises:
         UsageError: an argument has no name or no equals sign.

@@ -168,7 +168,7 @@ def replace_hsm(
 
 
 def _ready_for_waiver(plan: Plan, cluster: Cluster, replaced: str) -> Plan:
-    """A plan that can run only with unequal HSMs allowed does not wait for the old one; a window can still waive it."""
+    """Prepare a plan that needs unequal HSMs allowed: it does not wait for the old one; a window can waive it."""
     if not any(check.waiver == _ALLOW_UNEQUAL for check in plan.unmet):
         return plan
     wait_for_all = compare_counts_step(cluster)
@@ -177,12 +177,12 @@ def _ready_for_waiver(plan: Plan, cluster: Cluster, replaced: str) -> Plan:
 
 
 def _only_lacks_counts(plan: Plan) -> bool:
-    """Whether the plan is refused, and only because keys could not be counted or listed."""
+    """Return whether the plan is refused, and only because keys could not be counted or listed."""
     return bool(plan.unmet) and all(check.unknown and check.waiver == _ALLOW_UNEQUAL for check in plan.unmet)
 
 
 def _with_one_fix(plan: Plan, fix: Fix) -> Plan:
-    """The plan with this fix for its first failed check; those of the others advise waiting, which does not help."""
+    """Give the plan's first failed check this fix; those of the others advise waiting, which does not help."""
 
     def advised(check: Precondition) -> Precondition:
         if check.met:
@@ -209,7 +209,7 @@ def wait_hsms(session: Session, cluster: str | None, deadline: float) -> int:
 
 
 def _all_active(cluster: Cluster) -> bool:
-    """Whether all HSMs are ACTIVE; AWS can list deleted ones for a while."""
+    """Return whether all HSMs are ACTIVE; AWS can list deleted ones for a while."""
     return all(hsm.state in (HsmState.ACTIVE, HsmState.DELETED) for hsm in cluster.hsms)
 
 

@@ -163,7 +163,7 @@ def _aws_sources(option: str, places: tuple[str, ...]) -> list[Source]:
 
 
 def _hsm_roles(session: Session) -> Mapping[str, set[str]]:
-    """The roles that each user has in the context's clusters; empty unless client hosts list the users of all."""
+    """Return each user's roles in the context's clusters; empty unless client hosts list the users of all."""
     roles: dict[str, set[str]] = {}
     if not has_client_host(session.stored.context):
         return roles
@@ -181,7 +181,7 @@ def _hsm_roles(session: Session) -> Mapping[str, set[str]]:
 
 
 def _network(text: str) -> str:
-    """A value of --from as IAM needs it; raises UsageError if it would lock the role out, or stop nobody."""
+    """Return a value of --from as IAM needs it; raises UsageError if it would lock the role out, or stop nobody."""
     if re.fullmatch(r"vpc-[0-9a-f]+", text):
         return text
     what = f"--from {text}"
@@ -198,7 +198,7 @@ def _network(text: str) -> str:
 
 
 def _partition(partition: str, within: str, own_region: str, state_key: str) -> str:
-    """The partition of the policy's ARNs; raises UsageError if the options name different ones."""
+    """Return the partition of the policy's ARNs; raises UsageError if the options name different ones."""
     by_option = {}
     if "*" not in within:
         by_option[f"--in {within}"] = partition_of(within)
@@ -214,7 +214,7 @@ def _partition(partition: str, within: str, own_region: str, state_key: str) -> 
 
 
 def _lines(role_policy: Policy, _: Page) -> list[str]:
-    """The policy as IAM's JSON."""
+    """Return the policy as IAM's JSON."""
     statements = [_iam_statement(statement) for statement in role_policy.statements]
     return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2).splitlines()
 

@@ -39,7 +39,7 @@ class AwsAuditLog(Service):
     """Reads the audit logs of a cluster's HSMs from CloudWatch Logs."""
 
     def streams(self, cluster_id: str, since: datetime) -> tuple[str, ...]:
-        """The HSMs with log entries since then, and the cluster if its certificate storage has some.
+        """Return the HSMs with log entries since then, and the cluster if its certificate storage has some.
 
         Raises:
             Conflict: there is no log group.
@@ -69,7 +69,7 @@ class AwsAuditLog(Service):
                 ) from error
 
     def entries(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditLogEntries:
-        """The entries of one stream.
+        """Return the entries of one stream.
 
         Raises:
             Denied: IAM does not allow logs:FilterLogEvents.
@@ -119,7 +119,7 @@ def _group(cluster_id: str) -> str:
 
 
 def _entry(text: str) -> AuditEntry | None:
-    """The audit entry, or None if the text is not one."""
+    """Return the audit entry, or None if the text is not one."""
     try:
         return entry(text)
     except ValueError:

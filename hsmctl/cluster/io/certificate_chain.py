@@ -40,12 +40,12 @@ class NamedCertificate:
 
     @property
     def fingerprint(self) -> str:
-        """SHA-256 over the whole certificate, as openssl prints it."""
+        """Return the SHA-256 over the whole certificate, as openssl prints it."""
         return self.certificate.fingerprint(SHA256()).hex(":").upper()
 
 
 def parse_certificate(name: str, pem: str | None) -> NamedCertificate:
-    """The certificate in a PEM text.
+    """Return the certificate in a PEM text.
 
     Raises:
         Denied: the text is missing or not a certificate.
@@ -59,7 +59,7 @@ def parse_certificate(name: str, pem: str | None) -> NamedCertificate:
 
 
 def issuing_root(name: str, files: Iterable[bytes], issued: NamedCertificate) -> NamedCertificate:
-    """The root certificate that issued a hardware certificate; the files can hold several, as PEM or DER.
+    """Return the root certificate that issued a hardware certificate; the files can hold several, as PEM or DER.
 
     Raises:
         UsageError: the files hold no certificate.
@@ -121,7 +121,7 @@ def verify_csr(csr: str | None, owner: NamedCertificate) -> Statement:
 
 
 def _certificates(data: bytes) -> list[x509.Certificate]:
-    """All certificates in a PEM or DER file; none if it holds something else."""
+    """Return all certificates in a PEM or DER file; none if it holds something else."""
     try:
         # Marvell's roots of 2024 have the serial number 0, which RFC 5280 forbids.
         with warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning):

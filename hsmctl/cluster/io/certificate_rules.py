@@ -47,28 +47,28 @@ class CertificateChecker:
 
     @classmethod
     def of(cls, _: Connection) -> Self:
-        """The adapter of a connection."""
+        """Return the adapter of a connection."""
         return cls()
 
     def fingerprint(self, document: str) -> str:
-        """The SHA-256, in hex, of a CSR or a certificate as DER.
+        """Return the SHA-256, in hex, of a CSR or a certificate as DER.
 
         Raises:
             Conflict: the text is neither.
         """
         from cryptography.hazmat.primitives.serialization import Encoding
 
-        return sha256(_parsed(document).public_bytes(Encoding.DER)).hexdigest()
+        return sha256(_parse_pem(document).public_bytes(Encoding.DER)).hexdigest()
 
     def describe(self, certificate: str) -> CertificateSummary:
-        """The main fields of a certificate; of a chain, those of the first and the earliest end.
+        """Return the main fields of a certificate; of a chain, those of the first and the earliest end.
 
         Raises:
             Conflict: the text is not a certificate.
         """
         from cryptography import x509
 
-        document = _parsed(certificate)
+        document = _parse_pem(certificate)
         if not isinstance(document, x509.Certificate):
             raise _refusal("it is a CSR, not a certificate")
         return CertificateSummary(
@@ -96,8 +96,8 @@ class CertificateChecker:
         """
         from cryptography import x509
 
-        request = _parsed(csr)
-        certificate = _parsed(signed)
+        request = _parse_pem(csr)
+        certificate = _parse_pem(signed)
         if not isinstance(request, x509.CertificateSigningRequest) or not isinstance(certificate, x509.Certificate):
             raise _refusal("a CSR and a certificate are needed, and one of the files holds something else")
         if _key(request) != _key(certificate):
@@ -120,7 +120,7 @@ class CertificateChecker:
 
 
 def in_issuing_order(certificates: str) -> str:
-    """A CA's chain as CloudHSM takes it, from the CA that signs up to the root; any other text is unchanged."""
+    """Return a CA's chain as CloudHSM takes it, from the CA that signs up to the root; any other text is unchanged."""
     from cryptography import x509
     from cryptography.hazmat.primitives.serialization import Encoding
 
@@ -160,7 +160,7 @@ def check_anchor(anchor: str, moment: datetime) -> x509.Certificate:
     return chain[0]
 
 
-def _parsed(document: str) -> x509.Certificate | x509.CertificateSigningRequest:
+def _parse_pem(document: str) -> x509.Certificate | x509.CertificateSigningRequest:
     from cryptography import x509
 
     try:
@@ -172,7 +172,7 @@ def _parsed(document: str) -> x509.Certificate | x509.CertificateSigningRequest:
 
 
 def _chain(anchor: str) -> list[x509.Certificate]:
-    """The trust anchor's certificates, from the signing CA up to the root."""
+    """Return the trust anchor's certificates, from the signing CA up to the root."""
     from cryptography import x509
 
     if len(anchor) > MOST_BYTES:

@@ -26,19 +26,19 @@ class CustomerCas:
 
     @classmethod
     def of(cls, _: Connection) -> Self:
-        """The adapter for certificates that the caller has already."""
+        """Return the adapter for certificates that the caller has already."""
         return cls(None)
 
     @classmethod
     def for_cluster(cls, connection: Connection, cluster: Cluster | str | None) -> Self:
-        """The adapter for one cluster of a connection."""
+        """Return the adapter for one cluster of a connection."""
         return cls(connection.context_of(cluster).customer_ca)
 
     def __init__(self, path: Path | None) -> None:
         self._path = path
 
     def ends(self, certificate: str, cluster: Cluster) -> datetime:
-        """When the CA of a cluster expires.
+        """Return when the CA of a cluster expires.
 
         Raises:
             Conflict: it is not a certificate, or not the cluster's CA.
@@ -48,7 +48,7 @@ class CustomerCas:
         ).not_valid_after_utc
 
     def own(self, path: str = "") -> str:
-        """The customer CA from a file on this machine, or from the context, in PEM.
+        """Return the customer CA from a file on this machine, or from the context, in PEM.
 
         Raises:
             Conflict: no file is given or configured, or it cannot be read.
@@ -85,11 +85,11 @@ def issuing_ca(certificate: str, cluster: Cluster, hint: str) -> x509.Certificat
 
 
 def certificates_only(pem: str) -> str:
-    """The certificates of a PEM text without anything else in it, such as a private key."""
+    """Return the certificates of a PEM text without anything else in it, such as a private key."""
     certificates = x509.load_pem_x509_certificates(pem.encode())
     return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in certificates)
 
 
 def fingerprint(certificate: x509.Certificate) -> str:
-    """The SHA-256 of a certificate, in hex."""
+    """Return the SHA-256 of a certificate, in hex."""
     return certificate.fingerprint(SHA256()).hex()

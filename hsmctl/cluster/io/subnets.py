@@ -20,7 +20,7 @@ class AwsClusterPlacement(Service):
     """The subnets and the quota that limit where a cluster can be created."""
 
     def subnets(self, ids: Sequence[str]) -> tuple[ClusterSubnet, ...]:
-        """The subnets with these ids; unknown ids are left out.
+        """Return the subnets with these ids; unknown ids are left out.
 
         Raises:
             Denied: IAM does not allow ec2:DescribeSubnets.
@@ -45,15 +45,15 @@ class AwsClusterPlacement(Service):
         return frozenset(zone for service in services for zone in service.get("AvailabilityZones", ()))
 
     def quota(self, region: str | None = None) -> Quota:
-        """The account's quota of clusters in this region; the documented default if Service Quotas gives none."""
+        """Return the quota of clusters in this region; the documented default if Service Quotas gives none."""
         return self._quota(_CLUSTERS, "clusters", DOCUMENTED_CLUSTERS, region)
 
     def hsm_quota(self, region: str | None = None) -> Quota:
-        """The account's quota of HSMs in a region, by default the context's."""
+        """Return the account's quota of HSMs in a region, by default the context's."""
         return self._quota(_HSMS, "hsms", DOCUMENTED_HSMS, region)
 
     def _quota(self, code: str, name: str, default: int, region: str | None) -> Quota:
-        """A quota of the account; the documented default if Service Quotas gives none.
+        """Return a quota of the account; the documented default if Service Quotas gives none.
 
         The service code `cloudhsm` is UNCONFIRMED; if it is wrong, the documented default is used.
         """

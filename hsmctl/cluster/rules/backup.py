@@ -76,7 +76,7 @@ class BackupAge:
 def can_be_deleted(
     backup: Backup, backups: Sequence[Backup], cluster: Cluster | None, drills: Sequence[PastDrill], region: str
 ) -> Precondition:
-    """The backup can be deleted: it is not the newest READY one, and the cluster's keys are also in HSMs."""
+    """Check that a backup can be deleted: it is not the newest READY one, and the keys are also in HSMs."""
     objection = ""
     fix = "delete an older backup instead: " + Command("backup list", cluster=SAME_CLUSTER)
     newest = newest_ready(backups, backup.cluster_id)
@@ -96,7 +96,7 @@ def can_be_deleted(
 def copy_can_be_deleted(
     copy: Backup, backups: Sequence[Backup], drills: Sequence[PastDrill], region: str
 ) -> Precondition:
-    """A copy from another region can be deleted if this region keeps a backup of its cluster that is no older."""
+    """Check that this region keeps a backup of the cluster that is no older than the copy to be deleted."""
     cluster_id = copy.source_cluster or copy.cluster_id
     others = [
         backup
@@ -131,7 +131,7 @@ def _deletion_check(backup: Backup, objection: str, why_safe: str, fix: str) -> 
 
 
 def aws_deletion(backup_id: str, region: str) -> str:
-    """The AWS CLI's command that deletes a backup, which hsmctl leaves to the operator if no HSM has the keys."""
+    """Return the AWS CLI's command to delete a backup, which is left to the operator if no HSM has the keys."""
     return AwsCommand(f"cloudhsmv2 delete-backup --backup-id {backup_id}", region=region)
 
 
@@ -157,7 +157,7 @@ def checked(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age:
 
 
 def new_backup_fix(cluster_id: str) -> Fix:
-    """A backup cannot be ordered, but AWS takes one whenever an HSM is added or removed (user guide, backups)."""
+    """Say how to get a backup: AWS takes none on request, but one when an HSM comes or goes (user guide, backups)."""
     says = (
         "if AWS has taken none for a day, tell AWS Support. To get a backup now, add an HSM, "
         "which is billed until you remove it"
@@ -166,12 +166,12 @@ def new_backup_fix(cluster_id: str) -> Fix:
 
 
 def awaits_first_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> bool:
-    """Whether the cluster was just restored, and AWS has not yet had to take a backup of it."""
+    """Return whether the cluster was just restored, and AWS has not yet had to take a backup of it."""
     return newest_ready(backups, cluster.cluster_id) is None and was_restored_within(cluster, now, _FIRST_BACKUP)
 
 
 def was_restored_within(cluster: Cluster, now: datetime, period: timedelta) -> bool:
-    """Whether the cluster was created from a backup at most this long ago."""
+    """Return whether the cluster was created from a backup at most this long ago."""
     return bool(cluster.source_backup_id and cluster.created and now - cluster.created <= period)
 
 
@@ -184,7 +184,7 @@ def with_parking(backup_age: BackupAge, parking: Parking | None) -> BackupAge:
 
 
 def with_drills(backup_age: BackupAge, drills: Sequence[PastDrill]) -> BackupAge:
-    """A recent backup is not enough while a drill of the cluster has failed."""
+    """Take drills into account: a recent backup is not enough while a drill of the cluster has failed."""
     failed_drill = unresolved_failure(backup_age.cluster_id, drills)
     freshness = backup_age.freshness
     if failed_drill and freshness in (Freshness.FRESH, Freshness.NOT_APPLICABLE):
@@ -193,7 +193,7 @@ def with_drills(backup_age: BackupAge, drills: Sequence[PastDrill]) -> BackupAge
 
 
 def is_ready(backup: Backup) -> Precondition:
-    """The backup is READY, which copying and sharing need."""
+    """Check that the backup is READY, which copying and sharing need."""
     why = f"it is {backup.state.upper()}"
     if backup.state is BackupState.READY:
         why = f"a backup of {backup.cluster_id}"
@@ -221,7 +221,7 @@ def check_accounts(accounts: Sequence[str]) -> None:
 
 
 def sharing_policy(arn: str, accounts: Sequence[str]) -> str:
-    """A resource policy that allows accounts to see and restore the backup."""
+    """Return a resource policy that allows accounts to see and restore the backup."""
     statement = {
         "Sid": "HsmctlShare",
         "Effect": "Allow",
@@ -233,7 +233,7 @@ def sharing_policy(arn: str, accounts: Sequence[str]) -> str:
 
 
 def shared_with(policy: str | None) -> tuple[str, ...]:
-    """The accounts in a resource policy, sorted; other principals are returned unchanged."""
+    """Return the accounts in a resource policy, sorted; other principals are returned unchanged."""
     if not policy:
         return ()
     try:
@@ -248,7 +248,7 @@ def shared_with(policy: str | None) -> tuple[str, ...]:
 
 
 def _principals(statement: Mapping[str, Any]) -> list[str]:
-    """IAM writes a principal as `*`, as one name under `AWS`, or as a list of names under `AWS`."""
+    """List a statement's principals, which IAM writes as `*`, or as one name or a list under `AWS`."""
     principals = statement.get("Principal", {})
     if isinstance(principals, dict):
         principals = principals.get("AWS", [])

@@ -110,7 +110,7 @@ def subnet_checks(
 
 
 def _holds_without(offenders: Sequence[str], *, what: str, problem: str, fix: str) -> Precondition:
-    """A precondition that holds if there are no offenders, and otherwise names them."""
+    """Return a precondition that holds if there are no offenders, and otherwise names them."""
     return Precondition(what=what, problem=problem, holds=not offenders, why=", ".join(offenders), fix=fix)
 
 
@@ -128,7 +128,7 @@ def quota_check(cluster_count: int, quota: Quota) -> Precondition:
 
 
 def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota) -> Precondition:
-    """The quota allows these HSMs beside those that the region has."""
+    """Check that the quota allows these HSMs beside those that the region has."""
     origin = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
     return Precondition(
         what=f"the account's quota allows {counted(added_hsms, 'more HSM')}",

@@ -50,7 +50,7 @@ class Removal:
 
     @property
     def inputs(self) -> dict[str, str]:
-        """The stored form, for the check before a step; the HSMs in `joining` exist by then."""
+        """Return the stored form, for the check before a step; the HSMs in `joining` exist by then."""
         keep = " ".join(f"{zone}={count}" for zone, count in sorted(self.keep.items()))
         inputs = {"leaving": " ".join(sorted(self.hsm_ids)), "keep": keep}
         if self.last:
@@ -58,7 +58,7 @@ class Removal:
         return inputs
 
     def left(self, cluster: Cluster) -> Mapping[str, int]:
-        """By zone, how many ACTIVE HSMs remain."""
+        """Count the ACTIVE HSMs that remain in each zone."""
         counts = {}
         for zone, hsms in cluster.hsms_by_zone().items():
             staying = [hsm for hsm in hsms if hsm.state is HsmState.ACTIVE and hsm.hsm_id not in self.hsm_ids]
@@ -67,20 +67,20 @@ class Removal:
         return counts
 
     def takes_active(self, cluster: Cluster) -> bool:
-        """Whether fewer HSMs are ACTIVE afterwards; an HSM that AWS could not create can always be removed."""
+        """Return whether fewer HSMs are ACTIVE afterwards; an HSM that AWS could not create can always be removed."""
         names_active_hsm = any(hsm.hsm_id in self.hsm_ids for hsm in cluster.active_hsms)
         return names_active_hsm or sum(self.left(cluster).values()) < len(cluster.active_hsms)
 
 
 def removal_of(inputs: Mapping[str, str]) -> Removal:
-    """The removal that `Removal.inputs` stored."""
+    """Return the removal that `Removal.inputs` stored."""
     pairs = (pair.rpartition("=") for pair in inputs.get("keep", "").split())
     keep = {zone: int(count) for zone, _, count in pairs}
     return Removal(hsm_ids=frozenset(inputs.get("leaving", "").split()), keep=keep, last=inputs.get("last", ""))
 
 
 def settled(cluster: Cluster) -> Precondition:
-    """No HSM is being added or removed."""
+    """Check that no HSM is being added or removed."""
     changing_hsms = [hsm for hsm in cluster.hsms if not hsm.state.settled]
     return Precondition(
         key=SafetyCheck.SETTLED,
@@ -93,7 +93,7 @@ def settled(cluster: Cluster) -> Precondition:
 
 
 def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
-    """The cluster is not on hold."""
+    """Check that the cluster is not on hold."""
     base = Precondition(
         key=SafetyCheck.HOLD,
         what="the cluster is not on hold",
@@ -112,7 +112,7 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
 
 
 def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[KeyStore]]) -> Precondition:
-    """No KMS key store uses the cluster, or two ACTIVE HSMs in two zones remain for it."""
+    """Check that no KMS key store uses the cluster, or two ACTIVE HSMs in two zones remain for it."""
     remaining = {zone: count for zone, count in leaving.left(cluster).items() if count}
     base = Precondition(
         key=SafetyCheck.KEY_STORE,
@@ -204,7 +204,7 @@ def recent_backup(cluster: Cluster, backups: Outcome[Sequence[Backup]], now: dat
 
 
 def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondition:
-    """The cluster has a READY backup of any age, so that its keys survive the deletion of the cluster."""
+    """Check that the cluster has a READY backup of any age, so that its keys survive the deletion of the cluster."""
     base = Precondition(
         key=SafetyCheck.RESTORABLE,
         what="a READY backup of the cluster exists",
@@ -222,7 +222,7 @@ def restorable(cluster: Cluster, backups: Outcome[Sequence[Backup]]) -> Precondi
 
 
 def ca_located(location: Outcome[str]) -> Precondition:
-    """The customer CA's certificate is where the context says: clients of a restored cluster need it."""
+    """Check that the customer CA's certificate is where the context says: clients of a restored cluster need it."""
     base = Precondition(
         key=SafetyCheck.CUSTOMER_CA,
         what="the customer CA's certificate is available",
@@ -237,7 +237,7 @@ def ca_located(location: Outcome[str]) -> Precondition:
 
 
 def healthy(cluster: Cluster, leaving: Removal, unhealthy: Outcome[frozenset[str]]) -> Precondition:
-    """No remaining HSM is DEGRADED or unhealthy: CloudHSM replaces such an HSM itself, at the same time."""
+    """Check that no remaining HSM is DEGRADED or unhealthy: CloudHSM replaces such an HSM itself, at the same time."""
     remaining = [hsm for hsm in cluster.hsms if hsm.hsm_id not in leaving.hsm_ids and not hsm.creation_failed]
     findings = [f"{hsm.hsm_id} is degraded" for hsm in remaining if hsm.state is HsmState.DEGRADED]
     which = "remaining HSM" if leaving.hsm_ids else "HSM"
@@ -286,13 +286,13 @@ def supports_type(host: str, state: Outcome[ClientState], hsm_type: str) -> Prec
 
 
 def newest_ready(backups: Sequence[Backup], cluster_id: str) -> Backup | None:
-    """The cluster's newest READY backup."""
+    """Return the cluster's newest READY backup."""
     ready = [backup for backup in backups if backup.cluster_id == cluster_id and backup.state is BackupState.READY]
     return max(ready, key=lambda backup: str(backup.created), default=None)
 
 
 def has_keys(cluster: Cluster) -> bool:
-    """Whether the cluster can hold keys: before activation none can be created."""
+    """Return whether the cluster can hold keys: before activation none can be created."""
     return cluster.state not in (
         ClusterState.CREATE_IN_PROGRESS,
         ClusterState.UNINITIALIZED,
@@ -302,23 +302,23 @@ def has_keys(cluster: Cluster) -> bool:
 
 
 def has_keys_on_hsms(cluster: Cluster) -> bool:
-    """Whether an HSM can hold keys; not if AWS could create none, as after the restore of a damaged backup."""
+    """Return whether an HSM can hold keys; not if AWS could create none, as after the restore of a damaged backup."""
     return has_keys(cluster) and any(not hsm.creation_failed for hsm in existing_hsms(cluster))
 
 
 def remaining_hsms(cluster: Cluster, leaving: Collection[str]) -> tuple[str, ...]:
-    """The ACTIVE HSMs that are not removed."""
+    """Return the ACTIVE HSMs that are not removed."""
     return tuple(hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id not in leaving)
 
 
 def existing_hsms(cluster: Cluster, zone: str | None = None) -> tuple[Hsm, ...]:
-    """The HSMs that exist or are being created, of one zone if it is given."""
+    """Return the HSMs that exist or are being created, of one zone if it is given."""
     deletion_states = (HsmState.DELETED, HsmState.DELETE_IN_PROGRESS)
     return tuple(hsm for hsm in cluster.hsms if hsm.state not in deletion_states and zone in (None, hsm.zone))
 
 
 def unreadable(base: Precondition, failed: Failed) -> Precondition:
-    """The check with the result unknown, because its data could not be read."""
+    """Return the check with the result unknown, because its data could not be read."""
     return replace(base, holds=False, unknown=True, why=str(failed.error))
 
 
@@ -367,7 +367,7 @@ def equal_counts(
 
 
 def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[Samples], now: datetime) -> Precondition:
-    """No new HSM is behind one of the old ones."""
+    """Check that no new HSM is behind one of the old ones."""
     base = Precondition(
         key=SafetyCheck.COUNTS,
         what="the new HSM holds as many token keys as the others",
@@ -464,7 +464,7 @@ def counted_before(since: datetime, hsm_ids: Collection[str], samples: Samples, 
 
 
 def with_old_counts(check: Precondition, hsm_ids: Sequence[str]) -> Precondition:
-    """The result of `most_keys_remain` if the counts of these HSMs are older than the operation."""
+    """Return the result of `most_keys_remain` if the counts of these HSMs are older than the operation."""
     if not hsm_ids or not check.holds:
         return check
     return replace(
@@ -478,7 +478,7 @@ def with_old_counts(check: Precondition, hsm_ids: Sequence[str]) -> Precondition
 
 
 def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -> Mapping[str, CountsByMinute]:
-    """All counts of those of these HSMs that still report."""
+    """Return all counts of those of these HSMs that still report."""
     reporting = latest(recent(samples, now))
     return by_minute(samples, sorted(hsm_id for hsm_id in hsm_ids if hsm_id in reporting))
 

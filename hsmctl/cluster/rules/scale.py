@@ -50,7 +50,7 @@ def emptiest_zones(
 
 
 def hsm_counts(cluster: Cluster) -> dict[str, int]:
-    """By zone, how many HSMs exist or are being created; every zone that has a subnet is included."""
+    """Count the HSMs that exist or are being created in each zone that has a subnet."""
     return {zone: len(existing_hsms(cluster, zone)) for zone in sorted(cluster.subnets)}
 
 
@@ -91,7 +91,7 @@ def balanced_counts(
 
 
 def scale_change(cluster: Cluster, wanted: Mapping[str, int], keys: Mapping[str, float] | None = None) -> ScaleChange:
-    """The HSMs to add and remove to reach the `wanted` counts by zone; `keys` holds the token key count by HSM."""
+    """Choose the HSMs to add and remove to reach the `wanted` counts by zone; `keys` is the key count by HSM."""
     key_counts = keys or {}
     usable = {
         zone: [hsm for hsm in existing_hsms(cluster, zone) if not hsm.creation_failed] for zone in cluster.subnets
@@ -115,7 +115,7 @@ def _worth(hsm: Hsm, keys: Mapping[str, float]) -> tuple[bool, float, str]:
 
 
 def _in_turn(hsms: list[Hsm]) -> list[Hsm]:
-    """The HSMs ordered so that the zones take turns: no zone is emptied while another still has many."""
+    """Return the HSMs ordered so that the zones take turns: no zone is emptied while another still has many."""
     turns: Counter[str] = Counter()
     ordered = []
     for hsm in hsms:

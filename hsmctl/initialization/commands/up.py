@@ -185,7 +185,7 @@ verbs = (up,)
 
 
 def _to_resume(connection: Connection, request: UpRequest) -> Operation | None:
-    """The interrupted operation that still does what is asked; any other is closed if a new plan can take over."""
+    """Return the interrupted operation that still does what is asked; close another if a new plan can take over."""
     resumption = connection.use(UpResumption)
     earlier = resumption.interrupted(request.name)
     if earlier is None:

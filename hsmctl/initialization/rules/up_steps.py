@@ -129,22 +129,22 @@ class UpTarget:
 
 
 def planned_cluster(region: str, subnets: Mapping[str, str]) -> Cluster:
-    """A cluster that does not exist yet; `subnets` are by zone."""
+    """Return a cluster that does not exist yet; `subnets` are by zone."""
     return Cluster(cluster_id="", state=ClusterState.CREATE_IN_PROGRESS, region=region, subnets=subnets)
 
 
 def needs_signature(cluster: Cluster) -> bool:
-    """Whether it is still to be initialized; a restored cluster never is."""
+    """Return whether it is still to be initialized; a restored cluster never is."""
     return cluster.state in _UNSIGNED and not cluster.source_backup_id
 
 
 def needs_activation(cluster: Cluster) -> bool:
-    """Whether its first admin has no password yet."""
+    """Return whether its first admin has no password yet."""
     return cluster.state in _INACTIVE and not cluster.source_backup_id
 
 
 def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
-    """The steps that are left. The last is the sync check, or the export of the CSR if an offline CA has yet to sign.
+    """Return the steps that are left. The last is the sync check, or the export of the CSR for an offline CA.
 
     Raises:
         Conflict: the cluster's state leads to no usable cluster, or AWS could not create one of its HSMs.
@@ -205,7 +205,7 @@ def _new_hsm_steps(cluster: Cluster, target: UpTarget) -> list[tuple[Step, Step]
 
 
 def new_zones(steps: Iterable[Step]) -> set[str]:
-    """The zones in which these steps create an HSM."""
+    """Return the zones in which these steps create an HSM."""
     return {HsmCreation.of(step.inputs).zone for step in steps if step.action == ClusterAction.CREATE_HSM}
 
 
@@ -241,7 +241,7 @@ def _first_hsm_steps(cluster: Cluster, first_hsm: list[tuple[Step, Step]]) -> It
 
 
 def _initialization_steps(cluster: Cluster, target: UpTarget, *, cluster_changes: bool) -> Iterator[Step]:
-    """From the first HSM to an ACTIVE cluster that the client host trusts."""
+    """Yield the steps from the first HSM to an ACTIVE cluster that the client host trusts."""
     if needs_signature(cluster):
         yield from (fetch_step(), verify_step(target.identity), sign_step(target.authority, target.authority_words))
     if cluster_changes or not target.client_is_ready:
@@ -284,7 +284,7 @@ _STAGES: Mapping[str, str] = {
 
 
 def stages(steps: tuple[Step, ...]) -> dict[str, list[int]]:
-    """The numbers of a plan's steps by the stage that they belong to, in order; for a display of its progress."""
+    """Group the numbers of a plan's steps by their stage, in order, for a display of its progress."""
     numbers_by_stage: dict[str, list[int]] = {}
     stage = "Cluster"
     for number, step in enumerate(steps, 1):
@@ -297,7 +297,7 @@ def stages(steps: tuple[Step, ...]) -> dict[str, list[int]]:
 
 
 def has_addresses(state: ClientState, cluster: Cluster) -> bool:
-    """Whether every component on a client host names exactly the HSMs of the cluster."""
+    """Return whether every component on a client host names exactly the HSMs of the cluster."""
     addresses_of_hsms = [{hsm.address, hsm.address6} for hsm in cluster.hsms]
     all_addresses = set().union(*addresses_of_hsms)
     for component in state.components:

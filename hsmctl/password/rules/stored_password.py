@@ -47,7 +47,7 @@ class StoredPassword:
 
     @property
     def moved_to(self) -> str:
-        """Where hsmctl stored the password last, if the context does not read it there."""
+        """Return where hsmctl stored the password last, if the context does not read it there."""
         if self.change and self.change.place != self.place:
             return self.change.place
         return ""
