@@ -37,7 +37,7 @@ class Pick(NamedTuple):
 
     @property
     def title(self) -> str:
-        """The name, or else the value."""
+        """Return the name, or else the value."""
         return self.name or self.value
 
 
@@ -87,12 +87,12 @@ class Field:
 
     @property
     def preset(self) -> str:
-        """The value that it shows at first."""
+        """Return the value that it shows at first."""
         return self.suggested or self.default
 
     @property
     def offered(self) -> tuple[Pick, ...]:
-        """All values that can be picked."""
+        """Return all values that can be picked."""
         return self.picks or tuple(map(Pick, self.choices))
 
     def choosing(self, picks: Sequence[Pick], suggested: str = "") -> Field:
@@ -135,7 +135,7 @@ class Form:
 
     @property
     def shown(self) -> tuple[Field, ...]:
-        """The fields that are not hidden."""
+        """Return the fields that are not hidden."""
         return tuple(field for field in self.fields if not field.hidden)
 
     def arguments(self, values: FieldValues) -> FieldValues:

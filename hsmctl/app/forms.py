@@ -34,7 +34,7 @@ and allows changes with `:arm`. Its screens share one connection, which a form m
 
 
 def form(path: Sequence[str]) -> Form:
-    """The form of a command, such as `key generate`.
+    """Return the form of a command, such as `key generate`.
 
     Raises:
         Conflict: there is no such command.
@@ -52,7 +52,7 @@ def form(path: Sequence[str]) -> Form:
 
 
 def command_in(typed: Sequence[str]) -> tuple[str, ...]:
-    """The command that these words begin with, by its own name; empty if they name none."""
+    """Return the command that these words begin with, by its own name; empty if they name none."""
     found: Noun | Verb | None = import_module(MODULES[typed[0]]).noun if typed and typed[0] in MODULES else None
     path = list(typed[:1])
     while isinstance(found, Noun) and len(path) < len(typed):

@@ -140,11 +140,11 @@ class Root(click.Group):
     """hsmctl itself."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
-        """The nouns."""
+        """Return the nouns."""
         return list(NOUNS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002 - click's
-        """The noun, imported if necessary; None if there is no such noun."""
+        """Return the noun, imported if necessary; None if there is no such noun."""
         if cmd_name not in NOUNS:
             return None
         command: click.Command = import_module(MODULES[cmd_name]).noun
@@ -257,7 +257,7 @@ def _invoke(arguments: Sequence[str], session: Session) -> int:
 
 
 def _screenful() -> str:
-    """What `hsmctl` alone shows; it fits 24 lines of 80 columns."""
+    """Return what `hsmctl` alone shows; it fits 24 lines of 80 columns."""
     width = max(map(len, DAILY))
     other_nouns = ", ".join(noun for noun in NOUNS if noun not in DAILY)
     lines = [
@@ -319,7 +319,7 @@ def _split_short_options(arguments: Sequence[str]) -> list[str]:
 
 
 def _typed_format(arguments: Sequence[str]) -> Format:
-    """The value of -o, read before the command line is parsed, so that usage errors have this format too."""
+    """Return the value of -o, read before the command line is parsed, so that usage errors have this format too."""
     found = Format.TABLE
     for word, after in zip(arguments, [*arguments, ""][1:], strict=True):
         value = after if word in ("-o", "--output") else word.removeprefix("--output=").removeprefix("-o")

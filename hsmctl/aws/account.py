@@ -33,7 +33,7 @@ class Account:
     """
 
     def __init__(self, open_aws: Callable[[], Aws], context: Context) -> None:
-        """`open_aws` is called at the first question."""
+        """Prepare the account; `open_aws` is called at the first question."""
         self._open_aws = open_aws
         self._account_id = context.account_id
         self._wanted = tuple(context.clusters)
@@ -52,11 +52,11 @@ class Account:
 
     @property
     def region(self) -> str:
-        """The region's name; empty if settings, environment and profile have none."""
+        """Return the region's name; empty if settings, environment and profile have none."""
         return self._aws.plane.region
 
     def caller(self) -> Caller:
-        """The caller, checked against the account that the context pins.
+        """Return the caller, checked against the account that the context pins.
 
         Raises:
             Denied: AWS refuses the credentials, or they belong to another account.
@@ -64,7 +64,7 @@ class Account:
         return self.once("caller", self._identity.caller)
 
     def location(self, regions: str = "") -> str:
-        """The region, or these, and the account, for a message that no cluster was found there."""
+        """Return the region, or these, and the account, for a message that no cluster was found there."""
         account = "unknown"
         with suppress(HsmctlError):
             account = self.caller().account
@@ -74,7 +74,7 @@ class Account:
         return location
 
     def listed_so_far(self) -> tuple[Cluster, ...] | None:
-        """The clusters of the region or of the context if this command has read them already; it sends nothing."""
+        """Return the clusters of the region or the context if this command has read them; send nothing."""
         for question in (("clusters",), ("clusters", *self._wanted)):
             answer = (self._kept or {}).get(question)
             if answer is not None and answer.done() and answer.exception() is None:
@@ -82,7 +82,7 @@ class Account:
         return None
 
     def described(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
-        """The clusters with these ids, or all of the region; deleted ones too, unknown ids are left out."""
+        """Return the clusters with these ids, or all of the region; deleted ones too, unknown ids are left out."""
         with self._lock:
             listings = [key[1:] for key in self._kept or () if isinstance(key, tuple) and key[0] == "clusters"]
         asked = next((each for each in listings if not each or (ids and set(ids) <= set(each))), tuple(ids))
@@ -98,7 +98,7 @@ class Account:
         return tuple(each for each in self.described(ids or self._wanted) if each.state is not ClusterState.DELETED)
 
     def cluster(self, cluster_id: str) -> Cluster:
-        """The cluster with this id."""
+        """Return the cluster with this id."""
         found = self.described([cluster_id])
         if not found:
             raise Conflict(
@@ -107,13 +107,13 @@ class Account:
         return found[0]
 
     def anywhere(self, cluster_id: str) -> Cluster:
-        """The cluster with this id, in this region or in another one, where clones often are."""
+        """Return the cluster with this id, in this region or in another one, where clones often are."""
         if found := self.described([cluster_id]):
             return found[0]
         return self.once(("elsewhere", cluster_id), lambda: self._elsewhere(cluster_id))
 
     def with_neighbors(self, cluster_id: str) -> tuple[Cluster, tuple[Cluster, ...]]:
-        """The cluster with this id, and all clusters of this region and of its own, whichever the context lists."""
+        """Return this cluster, and all clusters of this region and of its own, whichever the context lists."""
         clusters = self.described()
         for cluster in clusters:
             if cluster.cluster_id == cluster_id:
@@ -159,7 +159,7 @@ class Account:
         return clusters[0]
 
     def with_hsm(self, hsm_name: str | None, cluster_id: str | None) -> Cluster:
-        """The cluster with this id, else the one of the context that has an HSM with this id, address or interface."""
+        """Return this cluster, else the context's one that has an HSM with this id, address or interface."""
         if cluster_id is not None or hsm_name is None:
             return self.only(cluster_id)
         clusters = self.clusters()
@@ -176,7 +176,7 @@ class Account:
         return self.only(None)
 
     def backups(self, cluster_id: str) -> tuple[Backup, ...]:
-        """The cluster's backups, newest first."""
+        """Return the cluster's backups, newest first."""
         backups = self.once(("backups", cluster_id), lambda: self._aws.plane.backups(cluster_id))
         return tuple(sorted(backups, key=lambda backup: str(backup.created), reverse=True))
 
@@ -191,7 +191,7 @@ class Account:
             self._kept = None
 
     def once(self, question: Hashable, read: Callable[[], T]) -> T:
-        """What `read` returns or raises; while answers are kept, that of the first read of this question."""
+        """Return what `read` returns or raises; while answers are kept, that of the first read of this question."""
         return self._answer(question, read, background=False).result()
 
     def ahead(self, question: Hashable, read: Callable[[], object]) -> None:

@@ -37,19 +37,19 @@ class ClusterState(OpenScale):
 
     @property
     def awaits_activation(self) -> bool:
-        """Whether the cluster exists, and its first admin has no password yet."""
+        """Return whether the cluster exists, and its first admin has no password yet."""
         return self in (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS, ClusterState.INITIALIZED)
 
     @property
     def in_service(self) -> bool:
-        """Whether the cluster has users and keys. An unknown state counts as one, so that no check is skipped."""
+        """Return whether the cluster has users and keys. An unknown state counts, so that no check is skipped."""
         if self.awaits_activation:
             return False
         return self not in (ClusterState.CREATE_IN_PROGRESS, ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
     @property
     def migrating(self) -> bool:
-        """Whether the cluster is changing to another HSM type, or back."""
+        """Return whether the cluster is changing to another HSM type, or back."""
         rollback = (ClusterState.PENDING_ROLLBACK, ClusterState.ROLLBACK_IN_PROGRESS)
         return self is ClusterState.MODIFY_IN_PROGRESS or self in rollback
 
@@ -66,7 +66,7 @@ class HsmState(OpenScale):
 
     @property
     def settled(self) -> bool:
-        """Whether the HSM is known to be neither joining nor leaving its cluster; not so in an unknown state."""
+        """Return whether the HSM is known to be neither joining nor leaving its cluster; not so in an unknown state."""
         return self in (HsmState.ACTIVE, HsmState.DEGRADED, HsmState.DELETED)
 
 
@@ -95,23 +95,23 @@ class Hsm:
 
     @property
     def is_degraded_member(self) -> bool:
-        """Whether it is DEGRADED but has keys and users, so that clients may or may not be connected to it."""
+        """Return whether it is DEGRADED but has keys and users, so that clients may or may not be connected to it."""
         return self.state is HsmState.DEGRADED and not self.creation_failed
 
     @property
     def creation_failed(self) -> bool:
-        """Whether AWS could not create it: it stays DEGRADED, never holds keys, and must be deleted."""
+        """Return whether AWS could not create it: it stays DEGRADED, never holds keys, and must be deleted."""
         return self.state is HsmState.DEGRADED and "creation failed" in self.message.lower()
 
     def addresses_for(self, configured: Collection[str]) -> tuple[str, ...]:
-        """Its addresses for a client that has these: the configured ones, else the one of the client's IP version."""
+        """Return its addresses for a client: the configured ones, else the one of the client's IP version."""
         own = [usual_address(address) for address in (self.address, self.address6) if address]
         ipv6 = bool(configured) and all(":" in address for address in configured)
         return tuple([address for address in own if address in configured] or (own[-1:] if ipv6 else own[:1]))
 
 
 def usual_address(text: str) -> str:
-    """An IP address in its usual spelling, because IPv6 has several; other text as it is."""
+    """Return an IP address in its usual spelling, because IPv6 has several; other text as it is."""
     try:
         return str(ip_address(text.strip("[]")))
     except ValueError:
@@ -155,7 +155,7 @@ class Cluster:
 
     @property
     def name(self) -> str:
-        """Its tag `Name`, or empty. Several clusters can have the same name."""
+        """Return its tag `Name`, or empty. Several clusters can have the same name."""
         return self.tags.get("Name", "")
 
     @property
@@ -165,16 +165,16 @@ class Cluster:
 
     @property
     def active_hsms(self) -> tuple[Hsm, ...]:
-        """The HSMs in state ACTIVE."""
+        """Return the HSMs in state ACTIVE."""
         return tuple(hsm for hsm in self.hsms if hsm.state is HsmState.ACTIVE)
 
     @property
     def member_count(self) -> int:
-        """The ACTIVE and DEGRADED HSMs. A client that counts fewer does not tell which it is missing."""
+        """Count the ACTIVE and DEGRADED HSMs. A client that counts fewer does not tell which it is missing."""
         return len(self.active_hsms) + sum(hsm.is_degraded_member for hsm in self.hsms)
 
     def hsms_by_zone(self) -> dict[str, tuple[Hsm, ...]]:
-        """Every zone of the cluster with its HSMs, empty zones too, zones sorted."""
+        """Return every zone of the cluster with its HSMs, empty zones too, zones sorted."""
         zones = sorted(set(self.subnets) | {hsm.zone for hsm in self.hsms})
         return {zone: tuple(hsm for hsm in self.hsms if hsm.zone == zone) for zone in zones}
 
@@ -244,12 +244,12 @@ def check_may_initialize(cluster: Cluster) -> None:
 
 
 def is_id(text: str) -> bool:
-    """Whether the text has the form of a cluster id, not of a name."""
+    """Return whether the text has the form of a cluster id, not of a name."""
     return text.startswith("cluster-")
 
 
 def called(text: str, clusters: Sequence[Cluster]) -> Cluster:
-    """The cluster with this id or name.
+    """Return the cluster with this id or name.
 
     Raises:
         Conflict: no cluster has it, or several have this name.
@@ -265,14 +265,14 @@ def called(text: str, clusters: Sequence[Cluster]) -> Cluster:
 
 
 def ids_and_names(clusters: Sequence[Cluster]) -> str:
-    """The clusters to choose from: `cluster-a2b3c4d5e6f (orders), cluster-b3c4d5e6f7g`."""
+    """Return the clusters to choose from: `cluster-a2b3c4d5e6f (orders), cluster-b3c4d5e6f7g`."""
     return ", ".join(
         f"{cluster.cluster_id} ({cluster.name})" if cluster.name else cluster.cluster_id for cluster in clusters
     )
 
 
 def next_command(cluster: Cluster) -> str:
-    """The next command for a cluster in this state (user guide, life cycle)."""
+    """Return the next command for a cluster in this state (user guide, life cycle)."""
     name = cluster.cluster_id
     match cluster.state:
         case ClusterState.UNINITIALIZED if not cluster.hsms:

@@ -159,7 +159,7 @@ _UNTRANSLATED = (AttributeError, LookupError, OSError, RuntimeError, TypeError, 
 
 
 def _missing_crt() -> UsageError:
-    """Botocore's own advice, pip install, does not reach an installation by pipx or uv."""
+    """Explain how to install the CRT; botocore's advice, pip install, does not reach pipx or uv."""
     import botocore
 
     command = package_install_command(f"botocore[crt]=={botocore.__version__}")
@@ -228,7 +228,7 @@ def is_refused_as_sent(error: HsmctlError) -> bool:
 
 
 def _clock_differs(error: ClientError) -> bool:
-    """Whether the date of an answer shows that AWS would refuse this machine's time."""
+    """Return whether the date of an answer shows that AWS would refuse this machine's time."""
     from email.utils import parsedate_to_datetime  # slow to import
 
     headers = error.response["ResponseMetadata"].get("HTTPHeaders", {})
@@ -240,7 +240,7 @@ def _clock_differs(error: ClientError) -> bool:
 
 
 def _may_pass(code: str, status: int) -> bool:
-    """Whether the same request can succeed later."""
+    """Return whether the same request can succeed later."""
     if status >= 500 or status in (408, 409, 429) or code in _S3_TRANSIENT:
         return True
     is_quota = code.endswith("LimitExceeded") and code != "RequestLimitExceeded"
@@ -256,5 +256,5 @@ def _s3_hint(code: str) -> str:
 
 
 def one_line(error: Exception) -> str:
-    """An error's text on one line, without its full stop."""
+    """Return an error's text on one line, without its full stop."""
     return " ".join(str(error).split()).rstrip(".")

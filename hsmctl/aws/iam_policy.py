@@ -66,27 +66,27 @@ class PolicyScope:
     """Tag key that a backup or a new cluster must have; by default none."""
 
     def tagged(self, owner: str) -> Mapping[str, Mapping[str, str]]:
-        """The condition that the `Request` or the `Resource` has the tag."""
+        """Return the condition that the `Request` or the `Resource` has the tag."""
         if self.tag:
             return {"StringLike": {f"aws:{owner}Tag/{self.tag}": "*"}}
         return {}
 
     @property
     def clusters(self) -> tuple[str, ...]:
-        """The resources of the actions that bring a cluster up."""
+        """Return the resources of the actions that bring a cluster up."""
         if self.cluster == "*":
             return ("*",)
         return (self.arn("cluster", self.cluster),)
 
     @property
     def in_region(self) -> Mapping[str, Mapping[str, str]]:
-        """The condition that keeps the limit to a region where `clusters` is no ARN."""
+        """Return the condition that keeps the limit to a region where `clusters` is no ARN."""
         if self.cluster == "*" and self.region != "*":
             return {"StringLike": {"aws:RequestedRegion": self.region}}
         return {}
 
     def arn(self, kind: str, name: str) -> str:
-        """The ARN of a CloudHSM resource."""
+        """Return the ARN of a CloudHSM resource."""
         return f"arn:{self.partition}:cloudhsm:{self.region}:{self.account}:{kind}/{name}"
 
 
@@ -139,7 +139,7 @@ _HSM_DEPENDENTS = (
 
 
 def policy(role: PolicyRole, scope: PolicyScope) -> tuple[Statement, ...]:
-    """The statements of a role's policy."""
+    """Return the statements of a role's policy."""
     return {
         PolicyRole.VIEWER: _viewer,
         PolicyRole.AUDITOR: _auditor,
@@ -154,7 +154,7 @@ def policy(role: PolicyRole, scope: PolicyScope) -> tuple[Statement, ...]:
 
 
 def roles_allowing(action: str) -> list[PolicyRole]:
-    """The roles that allow an action in every context; only the viewer or the scaler if that is enough."""
+    """Return the roles that allow an action in every context; only the viewer or the scaler if that is enough."""
     roles = [role for role in PolicyRole if any(action in part.actions for part in policy(role, PolicyScope()))]
     if roles and roles[0] in (PolicyRole.VIEWER, PolicyRole.SCALER):
         return roles[:1]
@@ -298,7 +298,7 @@ def _kms(scope: PolicyScope) -> tuple[Statement, ...]:
 
 
 def _on_kms_keys(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
-    """Statements for the keys of key stores and imported keys, and for no other KMS key."""
+    """Return the statements for the keys of key stores and imported keys, and for no other KMS key."""
     return tuple(
         Statement(sid=sid + kind, actions=actions, conditions={"StringEquals": {"kms:KeyOrigin": origin}})
         for kind, origin in (("OfStores", "AWS_CLOUDHSM"), ("Imported", "EXTERNAL"))
@@ -306,7 +306,7 @@ def _on_kms_keys(sid: str, actions: tuple[str, ...]) -> tuple[Statement, ...]:
 
 
 def _drill(scope: PolicyScope) -> tuple[Statement, ...]:
-    """CreateCluster with a tag needs TagResource, and no condition key tells that from tagging an existing cluster."""
+    """Allow drills. CreateCluster with a tag needs TagResource, which no condition key limits to new clusters."""
     drill_scope = replace(scope, tag=DRILL_TAG)
     clusters = (scope.arn("cluster", "*"),)
     creates = ("cloudhsm:CreateCluster", "cloudhsm:TagResource")
@@ -378,7 +378,7 @@ _READERS = (PolicyRole.VIEWER, PolicyRole.AUDITOR)
 
 
 def state_statements(role: PolicyRole, scope: PolicyScope, url: StateUrl, kms_key: str) -> Iterator[Statement]:
-    """What a role needs in the bucket; roles that change nothing add only their sync checks."""
+    """Yield what a role needs in the bucket; roles that change nothing add only their sync checks."""
     bucket = f"arn:{scope.partition}:s3:::{url.bucket}"
     folder = f"{bucket}/{url.prefix}"
     put = ("s3:PutObject",)

@@ -49,7 +49,7 @@ class AwsPassword:
     """One user's password in a secret or a parameter, which is named by its name or ARN."""
 
     def __init__(self, aws: Aws, source: Source, user: str, *, suffix: str = "") -> None:
-        """`user` is empty for a token without users.
+        """Prepare the storage; `user` is empty for a token without users.
 
         A suffix means a password beside the current one: a parameter with a longer name, or a version of the secret.
         """
@@ -63,19 +63,19 @@ class AwsPassword:
 
     @property
     def says(self) -> str:
-        """The place, for messages."""
+        """Return the place, for messages."""
         if self._is_parameter:
             return f"parameter {self._name}"
         return f"secret {self._name}" + (f" ({self._stage})" if self._suffix else "")
 
     @property
     def word(self) -> str:
-        """The text that names this place."""
+        """Return the text that names this place."""
         field = self._source.json_field
         return f"{self._source.kind}:{self._name}" + (f"#{field}" if field else "")
 
     def required(self) -> Secret:
-        """The password.
+        """Return the password.
 
         Raises:
             UsageError: there is none, or as for `read`.
@@ -86,7 +86,7 @@ class AwsPassword:
         return password
 
     def read(self) -> Secret | None:
-        """The password; None if the place does not exist or has no value.
+        """Return the password; None if the place does not exist or has no value.
 
         Raises:
             UsageError: it holds no password, or that of another user.
@@ -125,7 +125,7 @@ class AwsPassword:
                 raise Conflict(self.says, "it does not exist", "create it first, or give its name instead of an ARN")
 
     def pending(self) -> AwsPassword:
-        """Where the user's next password is kept until it is set."""
+        """Return where the user's next password is kept until it is set."""
         return self.copy(PENDING_SUFFIX)
 
     def replace(self, secret: Secret) -> None:
@@ -137,7 +137,7 @@ class AwsPassword:
             self._call("PutSecretValue", SecretId=self._name, SecretString=value, VersionStages=[self._stage])
 
     def replacement_warnings(self) -> tuple[str, ...]:
-        """A warning if IAM hides the KMS key of a parameter."""
+        """Return a warning if IAM hides the KMS key of a parameter."""
         if not self._is_parameter or self._description() is not None:
             return ()
         return (
@@ -154,11 +154,11 @@ class AwsPassword:
             self._call("UpdateSecretVersionStage", SecretId=self._name, **label)
 
     def copy(self, suffix: str) -> AwsPassword:
-        """The parameter beside this one, or a labelled version of the secret."""
+        """Return the parameter beside this one, or a labelled version of the secret."""
         return AwsPassword(self._aws, self._source, self._user, suffix=self._suffix + suffix)
 
     def version_suffix(self) -> str:
-        """The suffix by which the current version of a parameter can be read after it was replaced, such as `:3`.
+        """Return the suffix that reads a parameter's current version after it was replaced, such as `:3`.
 
         It is empty for a secret, and for a pending parameter, whose versions are deleted with it.
         """
@@ -180,7 +180,7 @@ class AwsPassword:
             self._call("UpdateSecretVersionStage", SecretId=self._name, **label)
 
     def _put_parameter(self, value: str, *, overwrite: bool) -> None:
-        """Without KeyId AWS encrypts with aws/ssm, also when it overwrites; an advanced parameter must stay one."""
+        """Write the parameter with its KMS key and tier. Without KeyId, AWS overwrites it using aws/ssm."""
         description = self._current._description() or {}
         request = {"Name": self._name_to_write(), "Value": value, "Type": "SecureString", "Overwrite": overwrite}
         if description.get("KeyId"):
@@ -190,7 +190,7 @@ class AwsPassword:
         self._call("PutParameter", **request)
 
     def _description(self) -> dict[str, Any] | None:
-        """The KMS key and tier of the parameter, which GetParameter does not tell; None if IAM hides them."""
+        """Return the KMS key and tier of the parameter, which GetParameter does not tell; None if IAM hides them."""
         name = self._name_to_write()
         with suppress(Denied):
             versions = self._pages("GetParameterHistory", Name=name, MaxResults=50)
@@ -208,7 +208,7 @@ class AwsPassword:
             request["NextToken"] = page["NextToken"]
 
     def _name_to_write(self) -> str:
-        """The name of the parameter: AWS reads one by its ARN, but writes and deletes only by name.
+        """Return the name of the parameter: AWS reads one by its ARN, but writes and deletes only by name.
 
         Raises:
             Denied: it is another account's, so that its name would mean a different parameter.
@@ -238,7 +238,7 @@ class AwsPassword:
 
     @property
     def _stage(self) -> str:
-        """The staging label of the secret's version."""
+        """Return the staging label of the secret's version."""
         if self._pending:
             return PENDING
         return self._suffix.lstrip(".") or CURRENT

@@ -136,7 +136,7 @@ class Command(Advice):
         options: Mapping[str, OptionValue] | None = None,
         context: ShellContext | None = None,
     ) -> Command:
-        """The command with other arguments, cluster or context, where given, and with these options beside its own."""
+        """Return the command with these options added, and with other arguments, cluster or context if given."""
         return Command(
             self.verb,
             *(arguments or self.arguments),
@@ -176,12 +176,12 @@ class Command(Advice):
 
     @property
     def takes_token(self) -> bool:
-        """Whether it works on one token, which --on chooses."""
+        """Return whether it works on one token, which --on chooses."""
         return self.verb.startswith(("key ", "token ")) and self.verb not in ("key copy", "token list")
 
     @property
     def known_words(self) -> list[str]:
-        """The words after the verb for a form: without the context, and without the blanks, which it asks for."""
+        """Return the words after the verb for a form, without the context and the blanks that it asks for."""
         arguments = tuple(takewhile(_is_known, self.arguments))
         options = {option: value for option, value in self.options.items() if all(map(_is_known, option_values(value)))}
         cluster = self.cluster if _is_known(self.cluster) else None
@@ -216,7 +216,7 @@ class AwsCommand(Advice):
         return command
 
     def in_context(self, context: ShellContext) -> AwsCommand:
-        """The command for this context, unless it has one."""
+        """Return the command for this context, unless it has one."""
         if self.context is not None:
             return self
         return AwsCommand(self.call, region=self.region, other_account=self.other_account, context=context)
@@ -235,30 +235,30 @@ class OptionAdvice(Advice):
 
 
 def waive(option: str, lead: str = "") -> OptionAdvice:
-    """Advice to waive a check with this option, which may follow `add` or `with`."""
+    """Return the advice to waive a check with this option, which may follow `add` or `with`."""
     in_window = "with a waiver" if lead == "with" else "waive it with a reason"
     return OptionAdvice(f"{lead} {option} REASON".lstrip(), in_window=in_window)
 
 
 def parts_of(text: str) -> tuple[str, ...]:
-    """The pieces of plain text and the commands that a text is made of."""
+    """Return the pieces of plain text and the commands that a text is made of."""
     if isinstance(text, Advice) and text.parts:
         return text.parts
     return (text,)
 
 
 def commands_in(text: str) -> list[Command]:
-    """The commands of hsmctl that a text suggests."""
+    """Return the commands of hsmctl that a text suggests."""
     return [part for part in parts_of(text) if isinstance(part, Command)]
 
 
 def begins_with_aws(text: str) -> bool:
-    """Whether a text begins with a command of the AWS CLI."""
+    """Return whether a text begins with a command of the AWS CLI."""
     return isinstance(parts_of(text)[0], AwsCommand)
 
 
 def joined(separator: str, texts: Iterable[str]) -> str:
-    """The texts that are not empty as one text, which keeps their commands."""
+    """Return the texts that are not empty as one text, which keeps their commands."""
     parts: list[str] = []
     for text in filter(None, texts):
         if parts and separator:
@@ -301,12 +301,12 @@ def advice_in_one_line(text: str) -> str:
 
 
 def change_commands(text: str, change: Callable[[Command], str]) -> str:
-    """The text with each of its commands of hsmctl changed."""
+    """Return the text with each of its commands of hsmctl changed."""
     return joined("", (change(part) if isinstance(part, Command) else part for part in parts_of(text)))
 
 
 def for_cluster(text: str, cluster: str | None) -> str:
-    """The text with this cluster in the commands that have `SAME_CLUSTER`."""
+    """Return the text with this cluster in the commands that have `SAME_CLUSTER`."""
 
     def name_cluster(command: Command) -> Command:
         if command.cluster == SAME_CLUSTER:
@@ -317,7 +317,7 @@ def for_cluster(text: str, cluster: str | None) -> str:
 
 
 def fill_blank(text: str, blank: str, value: str) -> str:
-    """The text with a value for the arguments of its commands that are this blank."""
+    """Return the text with a value for the arguments of its commands that are this blank."""
 
     def fill(command: Command) -> Command:
         return command.changed(
@@ -328,7 +328,7 @@ def fill_blank(text: str, blank: str, value: str) -> str:
 
 
 def in_context(text: str, context: ShellContext) -> str:
-    """The text with commands that can be pasted into a shell; those that have a context keep it."""
+    """Return the text with commands that can be pasted into a shell; those that have a context keep it."""
     parts = (part.in_context(context) if isinstance(part, Command | AwsCommand) else part for part in parts_of(text))
     return joined("", parts)
 
@@ -340,7 +340,7 @@ def _words(
     options: Mapping[str, OptionValue],
     context: ShellContext | None,
 ) -> list[str]:
-    """The words after the verb. An argument that looks like an option goes behind `--`."""
+    """Return the words after the verb. An argument that looks like an option goes behind `--`."""
     all_options = {option: value for option, value in options.items() if option not in _CONTEXT_OPTIONS}
     is_elsewhere = any(map(options.get, _CONTEXT_OPTIONS))
     if cluster and context and verb in _CLUSTER_BY_NAME and _is_known(cluster) and not is_elsewhere:
@@ -363,7 +363,7 @@ def _words(
 
 
 def option_values(value: OptionValue) -> tuple[str, ...]:
-    """The values that follow an option; none for a flag."""
+    """Return the values that follow an option; none for a flag."""
     if isinstance(value, bool) or not value:
         return ()
     if isinstance(value, tuple):

@@ -55,7 +55,7 @@ class HsmctlError(Exception):
         self.hint = hint
 
     def describe(self) -> dict[str, str | int]:
-        """The error as a document for another process, which restores it with `described`."""
+        """Return the error as a document for another process, which restores it with `described`."""
         return {"what": self.what, "why": self.why, "hint": self.hint, "exit_code": int(self.exit_code)}
 
 
@@ -134,7 +134,7 @@ class DeviceError(HsmctlError):
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether a library may return this after the HSM has made the change."""
+        """Return whether a library may return this after the HSM has made the change."""
         return self.ckr in ("CKR_DEVICE_ERROR", "CKR_DEVICE_REMOVED", "CKR_SESSION_CLOSED")
 
 
@@ -146,7 +146,7 @@ def described(description: Mapping[str, Any]) -> HsmctlError:
 
 
 def reason(error: Exception) -> str:
-    """Why something failed; for an error of the system without its number and the file name, which the caller has."""
+    """Say why something failed; for a system error without its number and the file name, which the caller has."""
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
     return str(error)
@@ -170,7 +170,7 @@ def explained(path: Path, cannot: str) -> Iterator[None]:
 
 @contextmanager
 def after_change(done: str) -> Iterator[None]:
-    """For what follows a change within one step: a refusal there would be recorded as if nothing had changed.
+    """Turn a refusal after a step's change into a partial result, or it would be recorded as no change.
 
     Raises:
         Partial: it was refused; the error begins with `done`, which says what has changed.

@@ -50,11 +50,11 @@ class Secret:
         _LIVE[id(self)] = self
 
     def reveal(self) -> str:
-        """The value; pass it on at once and never store it."""
+        """Return the value; pass it on at once and never store it."""
         return self._value
 
     def fingerprint(self, key: bytes) -> str:
-        """A keyed digest in hex, to compare secrets without revealing them."""
+        """Return a keyed digest in hex, to compare secrets without revealing them."""
         import hmac  # imports OpenSSL, which takes 10 ms; most runs do not need it
 
         return hmac.digest(key, self._value.encode(), "sha256").hex()
@@ -104,7 +104,7 @@ class Prompt(str):
     """The cluster that the text names, if any."""
 
     def __new__(cls, kind: PromptKind, owner: str, *, again: bool = False, cluster: str = "") -> Self:
-        """For example "new password of ann, again"; `cluster` is named in the text."""
+        """Build a prompt such as "new password of ann, again"; `cluster` is named in the text."""
         whose = f"{owner} on {cluster}" if cluster else owner
         prompt = super().__new__(cls, f"{kind} of {whose}{', again' if again else ''}")
         prompt.kind = kind
@@ -114,7 +114,7 @@ class Prompt(str):
         return prompt
 
     def repeated(self) -> Prompt:
-        """The question that asks for the same again."""
+        """Return the question that asks for the same again."""
         return Prompt(self.kind, self.owner, again=True, cluster=self.cluster)
 
 
@@ -152,7 +152,7 @@ class SecretCache:
                 self._known[new, prompt] = self._known.pop((old, prompt))
 
     def copy(self) -> SecretCache:
-        """A cache that begins with the same secrets."""
+        """Return a cache that begins with the same secrets."""
         cache = SecretCache()
         cache._known = dict(self._known)
         return cache
@@ -215,27 +215,27 @@ class Source:
 
     @property
     def is_writable(self) -> bool:
-        """Whether it is of a kind in which a password can be saved."""
+        """Return whether it is of a kind in which a password can be saved."""
         return self.kind not in (SourceKind.PROMPT, SourceKind.FD, SourceKind.COMMAND)
 
     @property
     def in_aws(self) -> bool:
-        """Whether it is a secret or a parameter."""
+        """Return whether it is a secret or a parameter."""
         return self.kind in _IN_AWS
 
     @property
     def aws_name(self) -> str:
-        """The name or ARN of a secret or parameter."""
+        """Return the name or ARN of a secret or parameter."""
         return self.where[0].partition("#")[0]
 
     @property
     def json_field(self) -> str:
-        """The field with the password, if a secret or parameter is named as `NAME#FIELD`; else empty."""
+        """Return the field with the password, if a secret or parameter is named as `NAME#FIELD`; else empty."""
         return self.where[0].partition("#")[2]
 
 
 def aws_source(text: str) -> Source | None:
-    """The source that `secretsmanager:NAME` or `ssm:NAME` names; None for any other text."""
+    """Return the source that `secretsmanager:NAME` or `ssm:NAME` names; None for any other text."""
     kind, _, name = text.partition(":")
     if kind in _IN_AWS and name:
         return Source(SourceKind(kind), (name,))
@@ -243,7 +243,7 @@ def aws_source(text: str) -> Source | None:
 
 
 def redact(text: str) -> str:
-    """The text with every known secret replaced by dots.
+    """Return the text with every known secret replaced by dots.
 
     Values shorter than four characters stay, because replacing them would damage ordinary words.
     """
@@ -309,7 +309,7 @@ def parse_source(raw: object, what: str, folder: Path) -> Source:
 
 
 def _from_file(path: Path, name: str) -> Secret:
-    """The content of the file without its last newline; owner and mode are checked on the open file."""
+    """Return the content of the file without its last newline; owner and mode are checked on the open file."""
     try:
         with path.open("rb") as stream:
             _check_private(path, stream.fileno())
@@ -321,7 +321,7 @@ def _from_file(path: Path, name: str) -> Secret:
 
 
 def is_open_to_others(path: Path, mode: int) -> bool:
-    """Whether a file's mode lets other users in.
+    """Return whether a file's mode lets other users in.
 
     systemd gives a service its credentials through an ACL, which shows in the mode as a read permission of the group.
     """
@@ -355,7 +355,7 @@ def _read_with_cat(path: Path) -> str:
 
 
 def _from_descriptor(number: int) -> Secret:
-    """Everything that can be read from the descriptor."""
+    """Return everything that can be read from the descriptor."""
     try:
         with open(number, "rb", closefd=False) as stream:
             return _from_text(read_limited(stream, f"descriptor {number}"), f"descriptor {number}")
@@ -372,7 +372,7 @@ def _from_keyring(service: str, user: str) -> Secret:
 
 
 def keyring_password(service: str, user: str) -> Secret | None:
-    """The password in the first encrypted keyring; None if there is none.
+    """Return the password in the first encrypted keyring; None if there is none.
 
     Raises:
         Denied: the keyring is locked, or does not encrypt passwords.
@@ -399,7 +399,7 @@ def _is_encrypted(backend: object) -> bool:
 
 
 def _from_command(source: Source, seconds: float) -> Secret:
-    """The first line that the command prints; its errors are not shown, because they can contain the secret."""
+    """Return the first line that the command prints; its errors are not shown, because they can contain the secret."""
     import subprocess
 
     from hsmctl.base.child_process import run_limited
@@ -424,14 +424,14 @@ def _from_command(source: Source, seconds: float) -> Secret:
 
 
 def _from_text(raw: bytes, what: str) -> Secret:
-    """The secret in a text file: one line, without a byte-order mark and line ends."""
+    """Return the secret in a text file: one line, without a byte-order mark and line ends."""
     source = f"{EXACT_PREFIX}cat {shell_word(what)}"
     exact = f"if it is correct as it is, {_SET_SOURCE} {shell_word(source)}"
     return _validate_secret(decoded(raw, what).rstrip("\n"), what, exact)
 
 
 def _validate_secret(value: str, what: str, if_correct: str) -> Secret:
-    """The secret that is stored alone; `if_correct` says how to use an unusual one.
+    """Return the secret that is stored alone; `if_correct` says how to use an unusual one.
 
     Raises:
         UsageError: it looks like a mistake; a wrong PIN would cost the user one of a few attempts.

@@ -31,14 +31,14 @@ def age(now: datetime, then: datetime | None) -> str:
 
 
 def instant(moment: datetime | None) -> str:
-    """A point in time in UTC, to the second."""
+    """Format a point in time in UTC, to the second."""
     if moment is None:
         return "–"
     return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def clock_time(now: datetime, moment: datetime) -> str:
-    """A time in UTC to the minute, with its date unless that is today: `08:22`, `12-26 23:50`."""
+    """Format a time in UTC to the minute, with its date unless that is today: `08:22`, `12-26 23:50`."""
     moment = moment.astimezone(UTC)
     if moment.date() == now.astimezone(UTC).date():
         return f"{moment:%H:%M}"
@@ -46,19 +46,19 @@ def clock_time(now: datetime, moment: datetime) -> str:
 
 
 def counted(number: int, noun: str) -> str:
-    """The number and its noun: `1 key`, `1,204 keys`."""
+    """Format the number and its noun: `1 key`, `1,204 keys`."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def counted_of(number: int, total: int | None, noun: str) -> str:
-    """The same with the total, if it is known: `5 of 12 objects`."""
+    """Format a number with its noun, and with the total if that is known: `5 of 12 objects`."""
     if total is None:
         return counted(number, noun)
     return f"{number:,} of {counted(total, noun)}"
 
 
 def exact_size(size: int) -> str:
-    """A number of bytes in the largest unit that needs no rounding: `4 MiB`, `32 KiB`, `10,000 bytes`."""
+    """Format a number of bytes in the largest unit that needs no rounding: `4 MiB`, `32 KiB`, `10,000 bytes`."""
     for unit, name in ((1024 * 1024, "MiB"), (1024, "KiB")):
         if size and not size % unit:
             return f"{size // unit:,} {name}"
@@ -66,13 +66,13 @@ def exact_size(size: int) -> str:
 
 
 def numbered(noun: str, numbers: Sequence[int], most: int = 3) -> str:
-    """The noun and the first of its numbers: `line 4`, `lines 4, 7, 9 and 12 more`."""
+    """Format the noun and the first of its numbers: `line 4`, `lines 4, 7, 9 and 12 more`."""
     more = f" and {len(numbers) - most:,} more" if len(numbers) > most else ""
     return f"{noun}{'' if len(numbers) == 1 else 's'} {', '.join(map(str, numbers[:most]))}{more}"
 
 
 def shortened(name: str, width: int) -> str:
-    """The name in at most `width` characters, cut in the middle, because ids differ at both ends."""
+    """Return the name in at most `width` characters, cut in the middle, because ids differ at both ends."""
     if len(name) <= width:
         return name
     head = (width - 1) // 2
@@ -80,29 +80,29 @@ def shortened(name: str, width: int) -> str:
 
 
 def brief(label: str) -> str:
-    """A label shortened for tables and sentences; labels can have thousands of characters."""
+    """Return a label shortened for tables and sentences; labels can have thousands of characters."""
     return shortened(label, _LABEL)
 
 
 def some(names: Sequence[str]) -> str:
-    """The first three names, and how many more there are."""
+    """Return the first three names, and how many more there are."""
     return printable(", ".join(map(brief, names[:3]))) + (f" and {len(names) - 3:,} more" if names[3:] else "")
 
 
 def clipped(line: str) -> str:
-    """The line with very long words, such as URIs with long labels, cut in the middle."""
+    """Return the line with very long words, such as URIs with long labels, cut in the middle."""
     if len(line) <= _WORD:
         return line
     return " ".join(shortened(word, _WORD) for word in line.split(" "))
 
 
 def user_names(users: Sequence[str]) -> str:
-    """The names of the users that read the keys; a token outside a cluster has one user without a name."""
+    """Return the names of the users that read the keys; a token outside a cluster has one user without a name."""
     return " and ".join(user or "the token's user" for user in users) or "nobody"
 
 
 def printable(text: str) -> str:
-    """The text with control characters and lone surrogates escaped, so that it is always one line."""
+    """Return the text with control characters and lone surrogates escaped, so that it is always one line."""
     if text.isprintable():
         return text
     return "".join(map(_escape_character, text))
@@ -117,7 +117,7 @@ def _escape_character(char: str) -> str:
 
 
 def shell_word(value: object) -> str:
-    """A name or path as one word of a command that people copy into a shell."""
+    """Return a name or path as one word of a command that people copy into a shell."""
     import shlex
 
     word = str(value)
@@ -127,7 +127,7 @@ def shell_word(value: object) -> str:
 
 
 def _in_dollar_quotes(char: str) -> str:
-    """Output never has control characters, so a command names their bytes."""
+    """Escape a character for the shell's dollar quotes, because output never has control characters."""
     if char.isprintable() and char not in "'\\":
         return char
     is_raw_byte = "\udc80" <= char <= "\udcff"
@@ -136,7 +136,7 @@ def _in_dollar_quotes(char: str) -> str:
 
 
 def lasting(time: timedelta) -> str:
-    """A length of time: `0.4 s`, `12 s`, `5 min`, `1 h 20 min`."""
+    """Format a length of time: `0.4 s`, `12 s`, `5 min`, `1 h 20 min`."""
     seconds = time.total_seconds()
     if seconds < 60:
         if seconds >= 1 or not seconds:

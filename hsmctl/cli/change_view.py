@@ -93,7 +93,7 @@ class CompletedChange:
 
 
 def plan_document(plan: Plan) -> PlanShown:
-    """The plan as a document."""
+    """Return the plan as a document."""
     needs_confirmation = plan.destructive or plan.confirmed_by
     return PlanShown(
         title=plan.title,
@@ -118,7 +118,7 @@ def folded_document(plan: Plan) -> PlanShown:
 
 
 def change_document(finished: OperationFinished, plan: Plan, next_command: str = "") -> CompletedChange:
-    """The result of a plan as a document; long texts such as certificates are shown by `operation show` only."""
+    """Return the result of a plan as a document; long texts such as certificates are shown by `operation show` only."""
     short_results = {name: value for name, value in finished.found.items() if "\n" not in value}
     target = finished.found.get("cluster_id", plan.target)
     return CompletedChange(
@@ -131,7 +131,7 @@ def change_document(finished: OperationFinished, plan: Plan, next_command: str =
 
 
 def step_document(number: int, step: Step) -> StepRow:
-    """The step as a document."""
+    """Return the step as a document."""
     usual_seconds = None
     if step.usual is not None:
         usual_seconds = step.usual.total_seconds()
@@ -249,7 +249,7 @@ def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
 
 
 def _new_names(change: CompletedChange) -> list[str]:
-    """The ids of the new HSMs, backups, key stores or KMS keys; without any, the target of the change."""
+    """Return the ids of the new HSMs, backups, key stores or KMS keys; without any, the target of the change."""
     new_ids = [value for value in change.found.values() if value.startswith(("hsm-", "backup-"))]
     new_ids += [change.found[name] for name in ("key_store_id", "kms_key_id") if name in change.found]
     return new_ids or [change.target]

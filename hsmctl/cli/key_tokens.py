@@ -13,7 +13,7 @@ from hsmctl.token.rules.replica import Replica
 
 
 def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tuple[Replica, ...]:
-    """Where key work is done: on the named cluster; else on the context's tokens, or without any on its cluster.
+    """Return where key work is done: on the named cluster; else on the context's tokens, or without any on its cluster.
 
     `user` is a crypto user that was chosen instead of the cluster's; the caller gives it to the replicas.
     """
@@ -57,7 +57,7 @@ def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user
 
 
 def token_or_cluster(session: Session, name: str) -> str:
-    """The id of the cluster with this name, unless a token has the name; any other name is returned unchanged."""
+    """Return the id of the cluster with this name, unless a token has the name; any other name stays as it is."""
     context = session.connection.context
     is_token = "=" in name or any(entry.name == name for entry in context.tokens)
     has_cluster_user = context.user or context.cluster or context.passwords

@@ -134,7 +134,7 @@ class Output:
         return code
 
     def runnable(self, document: T) -> T:
-        """The document or text with commands that run as they are printed."""
+        """Return the document or text with commands that run as they are printed."""
         if type(document) is str:
             return document
         in_one_line = self.format in (Format.JSON, Format.JSONL, *VERDICTS)
@@ -193,7 +193,7 @@ class Output:
         return LINE.shown(title, self.stderr, self._drawing(self.stderr))
 
     def adapted(self, text: str) -> str:
-        """A text of hsmctl's own without the styles and characters that standard output does not support."""
+        """Return a text of hsmctl's own without the styles and characters that standard output does not support."""
         from hsmctl.cli.terminal_text import ascii_only
 
         if not self._has_colour(self.stdout):
@@ -241,12 +241,12 @@ class Output:
 
     @property
     def interactive(self) -> bool:
-        """Whether standard error is a terminal."""
+        """Return whether standard error is a terminal."""
         return self.stderr.isatty()
 
     @property
     def is_read_at_once(self) -> bool:
-        """Whether the answer is a short table on a terminal, and not for a script, a log or a mail."""
+        """Return whether the answer is a short table on a terminal, and not for a script, a log or a mail."""
         return self.format is Format.TABLE and self.stdout.isatty()
 
     @property
@@ -300,21 +300,21 @@ class Output:
             raise self._write_error(error) from error
 
     def _write_error(self, error: OSError) -> Exception:
-        """The error for a failed write to standard output; the rest of the answer is dropped."""
+        """Return the error for a failed write to standard output; the rest of the answer is dropped."""
         if isinstance(error, BrokenPipeError):
             return error
         os.dup2(os.open(os.devnull, os.O_WRONLY), self.stdout.fileno())
         return Unreachable("standard output", error.strerror or str(error))
 
     def _drawn(self, line: str, stream: TextIO) -> str:
-        """The line with the colours and characters that the stream supports."""
+        """Return the line with the colours and characters that the stream supports."""
         return self._drawing(stream)(line)
 
     def _has_colour(self, stream: TextIO) -> bool:
         return self.colour and stream.isatty() and not self.environ.get("NO_COLOR")
 
     def _drawing(self, stream: TextIO) -> Callable[[str], str]:
-        """A function that adapts lines to the stream; what the stream supports is determined once for all lines."""
+        """Return a function that adapts lines to the stream, whose abilities are determined only once."""
         coloured = self._has_colour(stream)
         plain = _is_ascii_only(stream, self.environ)
         if not plain and not coloured:
@@ -333,14 +333,14 @@ class Output:
 
 
 def _safe(line: str) -> str:
-    """The line without control characters."""
+    """Return the line without control characters."""
     if line.isprintable():
         return line
     return printable(line.expandtabs())
 
 
 def envelope(view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...]) -> dict[str, object]:
-    """The document around every answer, for `indented`."""
+    """Return the document around every answer, for `indented`."""
     return {
         "schema": f"hsmctl/{view.schema}",
         "generated_at": now,
@@ -353,7 +353,7 @@ def envelope(view: View[T], document: T, origin: Origin, now: datetime, warnings
 
 
 def _compile_query(query: str) -> Callable[[object], object]:
-    """A function that runs the JMESPath query; the library is imported only when there is a query."""
+    """Return a function that runs the JMESPath query; the library is imported only when there is a query."""
     import jmespath
     from jmespath.exceptions import JMESPathError
 
@@ -378,21 +378,21 @@ def _bad_query(error: ValueError | TypeError) -> UsageError:
 
 
 def _code(error: HsmctlError, code: int) -> str:
-    """The code of the error: its PKCS#11 return value if it has one, else the name of its exit code."""
+    """Return the code of the error: its PKCS#11 return value if it has one, else the name of its exit code."""
     if isinstance(error, DeviceError) and error.ckr:
         return error.ckr
     return ExitCode(code).name.lower()
 
 
 def _verdict(view: View[T], document: T) -> Check:
-    """The verdict of the document; `Output.check` has refused commands without one."""
+    """Return the verdict of the document; `Output.check` has refused commands without one."""
     if view.check is None:
         raise UsageError(view.schema, "it is not a check", "-o json")
     return view.check(document)
 
 
 def _is_ascii_only(stream: TextIO, environ: Mapping[str, str]) -> bool:
-    """Whether the stream shows only ASCII, because of its encoding or the locale."""
+    """Return whether the stream shows only ASCII, because of its encoding or the locale."""
     locale = environ.get("LC_ALL") or environ.get("LC_CTYPE") or environ.get("LANG") or ""
     encoding = (stream.encoding or "ascii").lower().replace("-", "")
     return locale in ("C", "POSIX") or not encoding.startswith("utf")

@@ -46,7 +46,7 @@ class Completed(click.types.StringParamType):
         param: click.Parameter,  # noqa: ARG002 - click's signature
         incomplete: str,
     ) -> list[CompletionItem]:
-        """The names that begin with what was typed."""
+        """Return the names that begin with what was typed."""
         return ctx.ensure_object(Session).complete(ctx, self.kind, incomplete)
 
 
@@ -58,7 +58,7 @@ class OutputPath(click.Path):
         self.kind = kind
 
     def convert(self, value: str | PathLike[str], param: click.Parameter | None, ctx: click.Context | None) -> Path:
-        """The path; `./-` stays a file, although pathlib would shorten it to `-`."""
+        """Return the path; `./-` stays a file, although pathlib would shorten it to `-`."""
         if isinstance(value, str) and value != "-" and Path(value) == Path("-"):
             value = Path(value).absolute()
         return cast("Path", super().convert(value, param, ctx))
@@ -86,12 +86,12 @@ only_cluster_option = click.option(
 
 
 def overrides_check(parameter: click.Parameter) -> bool:
-    """Whether this is an option that overrides a safety check; such an option takes the reason as its value."""
+    """Return whether this is an option that overrides a safety check; such an option takes the reason as its value."""
     return isinstance(parameter, click.Option) and parameter.metavar == "REASON" and not parameter.required
 
 
 def is_rare(parameter: click.Parameter) -> bool:
-    """Whether help and forms fold this parameter away. A refusal names the option that overrides it."""
+    """Return whether help and forms fold this parameter away. A refusal names the option that overrides it."""
     return isinstance(parameter, Rare) or overrides_check(parameter)
 
 
@@ -111,12 +111,12 @@ class ProgramLine(click.Argument):
         """Add nothing: the parser never sees these words."""
 
     def consume_value(self, ctx: click.Context, opts: object) -> tuple[tuple[str, ...], ParameterSource]:  # noqa: ARG002 - click's signature
-        """The words that were taken off."""
+        """Return the words that were taken off."""
         return program_words(ctx), ParameterSource.COMMANDLINE
 
 
 def program_words(ctx: click.Context) -> tuple[str, ...]:
-    """What a `ProgramLine` has taken off this command line."""
+    """Return what a `ProgramLine` has taken off this command line."""
     return tuple(ctx.meta.get(_PROGRAM_LINE, ()))
 
 
@@ -141,13 +141,13 @@ def timeout_option(
 
 
 def current_names(option: click.Parameter) -> Sequence[str]:
-    """The names that help texts and the shell show: up to the first long one, because old names stand after it."""
+    """Return the names for help texts and the shell: up to the first long one, because old names follow it."""
     first_long = next((index for index, name in enumerate(option.opts) if name.startswith("--")), 0)
     return option.opts[: first_long + 1]
 
 
 def named_for_help(option: click.Option) -> click.Option:
-    """The option with its current names only."""
+    """Return the option with its current names only."""
     names = current_names(option)
     if len(names) == len(option.opts):
         return option
@@ -191,7 +191,7 @@ def accept_cluster_id(parameters: Iterable[click.Parameter | None]) -> None:
 
 
 def has_option(words: Iterable[str], option: str) -> bool:
-    """Whether an option is among the words of a command line."""
+    """Return whether an option is among the words of a command line."""
     for word in words:
         if word == "--":
             return False

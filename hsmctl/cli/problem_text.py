@@ -26,7 +26,7 @@ class ProblemText:
 
 
 def problem_lines(problems: Iterable[ProblemText]) -> Iterator[str]:
-    """The problems in their order; one that several places have is written once."""
+    """Yield the problems in their order; one that several places have is written once."""
     for problem in _merge_places(problems):
         headline = problem.says
         if problem.places:

@@ -74,7 +74,7 @@ class Verb(click.Command):
     """A second way to give the cluster or the output file, besides the one among the parameters."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        """The parameters: all for help and completion; while parsing only the way that the command line uses."""
+        """Return the parameters: all for help and completion; while parsing only the way that the command line uses."""
         parameters = super().get_params(ctx)
         if self.other_way is None:
             return parameters
@@ -106,7 +106,7 @@ class Verb(click.Command):
             ctx.meta.pop(_UNUSED_WAY, None)
 
     def as_typed(self, ctx: click.Context, args: Sequence[str]) -> Command:
-        """The command line as data, with its values unconverted."""
+        """Return the command line as data, with its values unconverted."""
         values, _, parameters = self.make_parser(ctx).parse_args(list(args))
         arguments: list[str] = []
         options: dict[str, OptionValue] = {}
@@ -130,7 +130,7 @@ class Verb(click.Command):
         return Command(ctx.command_path.partition(" ")[2], *arguments, cluster=cluster, options=options)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """The options that begin with what was typed, without old names."""
+        """Return the options that begin with what was typed, without old names."""
         old_names = {
             name
             for parameter in self.get_params(ctx)
@@ -180,11 +180,11 @@ class Noun(click.Group):
         self._later = dict(later or {})
 
     def list_commands(self, ctx: click.Context | None) -> list[str]:  # noqa: ARG002 - click's signature
-        """The names of the verbs, as declared."""
+        """Return the names of the verbs, as declared."""
         return [*(name for name in self.commands if name not in self._later), *self._later]
 
     def get_command(self, ctx: click.Context | None, cmd_name: str) -> Verb | Noun | None:
-        """The verb, imported if necessary; None if there is no such verb."""
+        """Return the verb, imported if necessary; None if there is no such verb."""
         if cmd_name in _SYNONYMS and cmd_name not in (*self.list_commands(ctx), *self._aliases):
             cmd_name = _SYNONYMS[cmd_name]
         if cmd_name in self._later and cmd_name not in self.commands:
@@ -195,17 +195,17 @@ class Noun(click.Group):
 
     @property
     def _aliases(self) -> dict[str, Verb]:
-        """The aliases of the verbs that are not imported `later`."""
+        """Return the aliases of the verbs that are not imported `later`."""
         return {alias: verb for verb in self.commands.values() if isinstance(verb, Verb) for alias in verb.aliases}
 
     @property
     def verbs(self) -> list[Verb | Noun]:
-        """Every verb, imported."""
+        """Return every verb, imported."""
         return [verb for name in self.list_commands(None) if (verb := self.get_command(None, name))]
 
     @property
     def examples(self) -> list[str]:
-        """An example of each verb."""
+        """Return an example of each verb."""
         return [verb.examples[0] for verb in self.verbs]
 
     def _verbs_in_help(self, ctx: click.Context) -> list[Verb | Noun]:
@@ -311,7 +311,7 @@ def _whole_limit(session: Session, usual_limit: str) -> AbstractContextManager[N
 
 
 def _ask_for_mfa(session: Session, parameters: Sequence[click.Parameter], named: dict[str, Any]) -> None:
-    """A command about clusters reads AWS on threads and against a deadline, so an MFA code is asked for first."""
+    """Ask for an MFA code first, because a command about clusters reads AWS on threads and against a deadline."""
     is_about_clusters = "regions" in named or any(parameter.type is CLUSTER_NAME for parameter in parameters)
     if is_about_clusters and not named.get("from_snapshot") and os.isatty(0):
         session.ask_for_mfa(split_names(named.get("contexts")))
@@ -328,7 +328,7 @@ def _name_clusters(session: Session, parameters: Sequence[click.Parameter], name
 
 
 def typed(name: str) -> bool:
-    """Whether an option of the running command was typed, as opposed to its default."""
+    """Return whether an option of the running command was typed, as opposed to its default."""
     return click.get_current_context().get_parameter_source(name) is ParameterSource.COMMANDLINE
 
 
@@ -341,7 +341,7 @@ def write_examples(formatter: click.HelpFormatter, examples: Sequence[str]) -> N
 
 
 def shows_everything(ctx: click.Context) -> bool:
-    """Whether the help text describes rare verbs and options too."""
+    """Return whether the help text describes rare verbs and options too."""
     return _EVERYTHING in ctx.meta
 
 
@@ -400,7 +400,7 @@ def passphrase_file_option(function: Callable[..., int]) -> Callable[..., int]:
 
 
 def _output(formats: Sequence[Format], *, checks: bool) -> Shared:
-    """The option for the format; help lists those that the command has, and `Output.check` refuses the others."""
+    """Return the option for the format; help lists the command's own, and `Output.check` refuses the others."""
     listed_formats = ", ".join(output_format for output_format in formats if checks or output_format not in VERDICTS)
     kind = click.Choice(list(map(str, formats)))
     return _shared_option(

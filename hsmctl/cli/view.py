@@ -78,7 +78,7 @@ class View(Generic[T]):
 
     @property
     def name(self) -> str:
-        """noun.verb."""
+        """Return the schema's name without its version, as `noun.verb`."""
         return self.schema.partition("@")[0]
 
 
@@ -100,7 +100,7 @@ def list_view(
     *,
     nothing: str = "",
 ) -> View[tuple[T, ...]]:
-    """The view of a list of rows: a table, one row a line for `-o jsonl`, and each row's `name` for `-o name`."""
+    """Return the view of a list: a table, one row a line for `-o jsonl`, and each row's `name` for `-o name`."""
     return View(
         schema=schema,
         document=GenericAlias(tuple, (row, ...)),

@@ -68,7 +68,7 @@ class _Attempt:
 
     @property
     def note(self) -> str:
-        """The name under which a machine notes its own result."""
+        """Return the name under which a machine notes its own result."""
         return f"{self.key} {self.version}"
 
     @property
@@ -80,7 +80,7 @@ class _Attempt:
         return f"{store}, then run " + reset
 
     def body(self, result: _Result) -> bytes:
-        """The random id keeps two runners from both taking an announcement for their own."""
+        """Serialize the attempt. Its random id keeps two runners from both taking an announcement for their own."""
         return json.dumps({**asdict(self), "result": result, "id": token_hex(8)}).encode()
 
 
@@ -129,7 +129,7 @@ class SharedLogins:
                 self._note(attempt, _Result.ACCEPTED)
 
     def has_refused(self, breaker: FileBreaker, cluster_id: str, login: Login) -> bool:
-        """Whether the cluster has refused this password here, or one from this version of its source elsewhere."""
+        """Return whether the cluster refused this password here, or one from this version of its source elsewhere."""
         if breaker.has_refused(cluster_id, login):
             return True
         password = login.password
@@ -142,7 +142,7 @@ class SharedLogins:
         return result is _Result.REFUSED
 
     def refused(self) -> Sequence[RefusedLogin]:
-        """The blocked sources; raises BucketFailed."""
+        """Return the blocked sources; raises BucketFailed."""
         refusals = []
         for batch in self._bucket.batches(list(self._bucket.versions(_FOLDER))):
             for stored in batch.values():
@@ -193,7 +193,7 @@ class SharedLogins:
                 self._note(attempt, _Result.REFUSED)
 
     def _is_cleared(self, attempt: _Attempt) -> bool:
-        """Whether the refusal that this machine has shared was reset since."""
+        """Return whether the refusal that this machine has shared was reset since."""
         last = None
         with self._bucket.optional(_NOT_SHARED):
             last = _parse(self._bucket.get(attempt.key))
@@ -213,7 +213,7 @@ class SharedLogins:
         return self._bucket.insist(partial(self._bucket.put, attempt.key, attempt.body(result), replaces))
 
     def _own_result(self, attempt: _Attempt) -> str:
-        """Accepted if the source has ever worked here, else refused if this machine has blocked it, else empty."""
+        """Return accepted if the source ever worked here, else refused if this machine blocked it, else nothing."""
         with suppress(HsmctlError):  # the bucket is asked instead
             return self._copy.note(attempt.note)
         return ""
@@ -224,7 +224,7 @@ class SharedLogins:
 
 
 def _parse(stored: BucketObject | None) -> _Attempt | None:
-    """None for a missing or damaged object, which the next login replaces."""
+    """Parse a stored attempt. Return None for a missing or damaged object, which the next login replaces."""
     if stored is None:
         return None
     try:
@@ -236,7 +236,7 @@ def _parse(stored: BucketObject | None) -> _Attempt | None:
 
 
 def _current_result(stored: BucketObject | None, attempt: _Attempt) -> _Result | None:
-    """The stored result, if it still says something about this version of the source."""
+    """Return the stored result, if it still says something about this version of the source."""
     last = _parse(stored)
     if stored is None or last is None or last.version != attempt.version:
         return None
@@ -251,7 +251,7 @@ def _current_result(stored: BucketObject | None, attempt: _Attempt) -> _Result |
 
 
 def _shared_name(source: Source) -> str:
-    """A name that is equal on runners with different folders. A command's arguments can contain the password."""
+    """Return a name that is equal on runners with different folders. A command's arguments can contain the password."""
     if source.kind is SourceKind.FILE:
         return f"file:{_portable_path(Path(source.where[0]))}"
     if source.kind is not SourceKind.COMMAND:

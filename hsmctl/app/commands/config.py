@@ -82,14 +82,14 @@ def check(session: Session) -> int:
 
 
 def _ui_problems(ui: Ui) -> Iterator[tuple[str, str, str]]:
-    """What the terminal UI would refuse; it is imported only if the file has settings for it."""
+    """Yield what the terminal UI would refuse; it is imported only if the file has settings for it."""
     if ui.theme or ui.keys:
         for key, error in import_module("hsmctl.screens").invalid_settings(ui):
             yield key, str(error), config_unset(key) if key == "ui.theme" else error.hint
 
 
 def _variable_problems(environ: Mapping[str, str], contexts: Iterable[str]) -> Iterator[tuple[str, str, str]]:
-    """What is wrong with the environment variables of hsmctl."""
+    """Yield what is wrong with the environment variables of hsmctl."""
     where = config_path(environ)
     context = environ.get("HSMCTL_CONTEXT")
     if environ.get("HSMCTL_CONFIG") and not where.exists():
@@ -340,7 +340,7 @@ def _cluster(key: str, entry: ClusterEntry) -> ClusterSettings:
 
 
 def _place(source: Source | None) -> str | None:
-    """The source of a secret as text; of a command only the program, because its arguments may be secret."""
+    """Return the source of a secret as text; of a command only the program, because its arguments may be secret."""
     if source is None:
         return None
     where = source.where[:1] if source.kind is SourceKind.COMMAND else source.where
@@ -348,7 +348,7 @@ def _place(source: Source | None) -> str | None:
 
 
 def _show_lines(context: ContextDetails, _: Page) -> list[str]:
-    """Every setting under its name in the configuration file; of tokens, clients and waivers those that are set."""
+    """List every setting under its name in the file; of tokens, clients and waivers only those that are set."""
     return details([pair for name, value in _members(context) for pair in _settings(name, value)])
 
 
@@ -493,7 +493,7 @@ def init(session: Session) -> int:
 
 
 def _first_context(flags: Flags, where: Path) -> Context:
-    """A read-only context for the typed profile and region; raises UsageError for what the file could not hold."""
+    """Make a read-only context for the typed profile and region; raise UsageError if the file could not hold it."""
     from hsmctl.base.settings.editor import context_name_for
 
     settings = {"profile": flags.profile, "region": flags.region, "read_only": True}

@@ -141,7 +141,7 @@ def setup(
     can_ask = not no_input and sys.stdin is not None and sys.stdin.isatty() and session.out.interactive
 
     def choose_context(connection: Connection) -> None:
-        """Suggested commands name the context from now on, instead of its profile."""
+        """Switch to the context, which suggested commands name from now on instead of its profile."""
         session.connection = connection
         for option in ("profile", "region", "endpoint_url"):
             session.typed.pop(option, None)

@@ -107,7 +107,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
 
 
 def _is_real(session: Session, local: Iterable[CheckResult]) -> bool:
-    """Whether an ordinary context is chosen, and its credentials work."""
+    """Return whether an ordinary context is chosen, and its credentials work."""
     if any(each.what == "context" and each.level is not FindingLevel.OK for each in local):
         return False
     context = session.connection.context
@@ -115,7 +115,7 @@ def _is_real(session: Session, local: Iterable[CheckResult]) -> bool:
 
 
 def _test_assumptions(session: Session, name: str | None) -> tuple[Cluster | None, Mapping[str, Tested]]:
-    """The cluster that was chosen, and the result for each assumption."""
+    """Return the cluster that was chosen, and the result for each assumption."""
     from hsmctl.app.assumptions import Assumptions, Tested
 
     try:
@@ -149,7 +149,7 @@ def _row(name: str, tested: Tested) -> CheckResult:
 def _report(
     session: Session, local: Iterable[CheckResult], cluster: Cluster | None, tested: Mapping[str, Tested]
 ) -> bytes:
-    """The file for a bug report; of the checks of this machine only the levels, because their texts have paths."""
+    """Build the file for a bug report. Checks of this machine give only their levels: their texts have paths."""
     document = {
         "hsmctl_doctor": __version__,
         "python": ".".join(map(str, sys.version_info[:3])),
@@ -177,12 +177,12 @@ def _looked_at(session: Session) -> Iterator[CheckResult]:
 
 
 def _has_lab() -> bool:
-    """Whether the lab can run on this system."""
+    """Return whether the lab can run on this system."""
     return sys.platform == "linux"
 
 
 def _run_check(what: str, look: Callable[[], CheckResult]) -> CheckResult:
-    """The result of the check, or the error that it raised."""
+    """Return the result of the check, or the error that it raised."""
     try:
         return look()
     except HsmctlError as error:
@@ -203,7 +203,7 @@ def _softhsm(environ: Mapping[str, str]) -> CheckResult:
 
 
 def _lab_extra() -> CheckResult:
-    """Whether the packages of the extra `lab` are installed, as the metadata of hsmctl lists them."""
+    """Check whether the packages of the extra `lab` are installed, as the metadata of hsmctl lists them."""
     missing = [name for name in (re.split(r"[^\w.-]", each)[0] for each in packages("lab")) if not _is_installed(name)]
     if missing:
         says = f"{', '.join(missing)} not installed; only the lab needs it"
@@ -237,7 +237,7 @@ def _configuration(path: Path) -> CheckResult:
 
 
 def _state(session: Session) -> Iterator[CheckResult]:
-    """The state folder, and each problem of its files."""
+    """Check the state folder, and each problem of its files."""
     what = "state folder"
     folder = session.local_state.settings.state_folder
     problems = _state_problems(session)
@@ -285,7 +285,7 @@ def _repair(session: Session) -> None:
 
 
 def _context(session: Session) -> CheckResult:
-    """The current context and the identity that AWS reports for it."""
+    """Check the current context and the identity that AWS reports for it."""
     context = session.connection.context
     if not context.name:
         step = "--context NAME or --lab"

@@ -153,7 +153,7 @@ noun = Noun(
 
 
 def _ours(session: Session) -> list[Operation]:
-    """The operations of the context's account, and those without an account."""
+    """Return the operations of the context's account, and those without an account."""
     account = session.connection.context.account_id
     every = session.connection.operations.all()
     return [each for each in every if account is None or each.plan.account in ("", account)]

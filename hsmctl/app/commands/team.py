@@ -90,7 +90,7 @@ def _show(session: Session) -> int:
 
 
 def machine_lines(machines: Sequence[MachineChain], page: Page) -> list[str]:
-    """The table of the machines that write to a shared journal, after an empty line."""
+    """Return the table of the machines that write to a shared journal, after an empty line."""
     columns: tuple[Column[MachineChain], ...] = (
         Column(title="MACHINE", cell=lambda row: row.machine),
         Column(title="RECORDS", cell=lambda row: f"{row.records:,}", right=True),

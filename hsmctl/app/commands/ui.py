@@ -161,7 +161,7 @@ def start_missing_lab(session: Session) -> None:
 
 
 def _is_first_start(session: Session) -> bool:
-    """Whether there is no configuration, and nothing else says what to show."""
+    """Return whether there is no configuration, and nothing else says what to show."""
     named = session.flags != Flags() or chosen(session.flags, session.environ)
     return not (named or os.path.lexists(config_path(session.environ)))
 

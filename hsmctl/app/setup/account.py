@@ -112,7 +112,7 @@ class AccountSetup:
         return len(self._profiles) == 1 and not (usual_profile or "AWS_ACCESS_KEY_ID" in self._environ)
 
     def _existing(self, name: str) -> Context | None:
-        """The named context, else the one with the typed profile and region, else the default one."""
+        """Return the named context, else the one with the typed profile and region, else the default one."""
         flags = self._flags
         typed = {"profile": flags.profile, "region": flags.region, "endpoint_url": flags.endpoint_url}
         typed_values = {key: value for key, value in typed.items() if value}
@@ -130,14 +130,14 @@ class AccountSetup:
         return self._with(name=ConfigFile(self._path, config_text(self._path)).default_context)
 
     def _with(self, **values: str | None) -> Context | None:
-        """The first context for AWS that has these settings."""
+        """Return the first context for AWS that has these settings."""
         for context in self._contexts.values():
             if all(getattr(context, key) == value for key, value in values.items()) and not has_only_tokens(context):
                 return context
         return None
 
     def _for_profile(self, name: str, profile_name: str | None) -> Context:
-        """A new context. A profile that points to a lab on this machine gets one for a rehearsal."""
+        """Return a new context. A profile that points to a lab on this machine gets one for a rehearsal."""
         environ = self._environ
         profile = self._profiles.get(profile_name or "default", AwsProfile(name=""))
         region = self._flags.region or environ.get("AWS_REGION") or environ.get("AWS_DEFAULT_REGION") or profile.region
@@ -190,7 +190,7 @@ class AccountSetup:
         return self._sign_in(replace(context, region=region))
 
     def _new_name(self, context: Context) -> str:
-        """A free name after the profile."""
+        """Return a free name after the profile."""
         name = context_name_for(context.profile)
         numbered = (f"{name[:56]}-{number}" for number in count(2))
         names = chain((name, f"{name[:40]}-{context.region}"), numbered)
@@ -235,7 +235,7 @@ class AccountSetup:
         return chosen if is_new and len(set(chosen)) < len(clusters) else ()
 
     def _save(self, context: Context, account_id: str, clusters: Sequence[str]) -> None:
-        """A context that exists gets only what it lacks."""
+        """Save the context; one that exists gets only what it lacks."""
         saved = self._contexts.get(context.name)
         values = {"profile": context.profile, "region": context.region, "account_id": account_id}
         values["endpoint_url"] = context.endpoint_url if context.emulator else self._flags.endpoint_url

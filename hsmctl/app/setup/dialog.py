@@ -32,7 +32,7 @@ class Question:
 
     @property
     def prompt(self) -> str:
-        """The question with its default."""
+        """Return the question with its default."""
         if self.is_yes_or_no:
             return f"{self.text} [{'Y/n' if self.default else 'y/N'}]"
         return f"{self.text} [{self.default or SKIP}]:"
@@ -89,7 +89,7 @@ class Dialog(Protocol):
 
     @property
     def can_ask(self) -> bool:
-        """False if nobody is there; every question is then skipped."""
+        """Return whether somebody is there to answer; if not, every question is skipped."""
 
     def ask(self, question: Question) -> str:
         """Wait for what is typed.

@@ -39,7 +39,7 @@ class Conversation:
     """The passwords that IAM has refused so far, so that the last advice covers them all."""
 
     def ask(self, question: Question) -> str:
-        """The answer; empty if it is skipped."""
+        """Return the answer; empty if it is skipped."""
         if not self.dialog.can_ask:
             return ""
         return question.answer(self.dialog.ask(question))
@@ -86,11 +86,11 @@ class Draft:
 
     @property
     def context(self) -> Context:
-        """The context as it is saved."""
+        """Return the context as it is saved."""
         return self._saved.context
 
     def section(self, cluster: Cluster) -> ClusterSection | None:
-        """Where a cluster's own settings go; None if the context has just this cluster, and no section for it."""
+        """Return where a cluster's own settings go; None if it is the context's only one and has no section."""
         return section_if_needed(self.context, cluster, self.connection.account)
 
     def try_out(self, settings: Mapping[str, str], section: ClusterSection | None = None) -> None:
@@ -121,5 +121,5 @@ class Draft:
 
 
 def title(cluster: Cluster) -> str:
-    """What the operator calls a cluster."""
+    """Return what the operator calls a cluster."""
     return cluster.name or cluster.cluster_id

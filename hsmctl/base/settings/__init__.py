@@ -98,7 +98,7 @@ class Context:
 
     @property
     def environment(self) -> ContextKind:
-        """What answers the context's requests, AWS or a lab; all output is marked with it."""
+        """Return what answers the context's requests, AWS or a lab; all output is marked with it."""
         if self.emulator:
             return ContextKind.LAB
         return self.kind
@@ -121,18 +121,18 @@ class Context:
         return conveniences
 
     def access_to(self, account: str) -> AccountEntry | None:
-        """How the network of another account is read; None if the context does not say, or it is no account ID."""
+        """Return how another account's network is read; None if the context does not say, or it is no account ID."""
         if not account.isdecimal():  # AWS names itself as the owner of some objects
             return None
         return self.accounts.get(account) or self.accounts.get(EVERY_ACCOUNT)
 
     @property
     def checked_users(self) -> tuple[str, ...]:
-        """The crypto users whose keys a sync check lists; the first is empty if `user` is not set."""
+        """Return the crypto users whose keys a sync check lists; the first is empty if `user` is not set."""
         return self.user, *self.crypto_users
 
     def password_source(self, user: str) -> Source | None:
-        """Where changes find a user's password: under `passwords`, or as `password` if one can be saved there."""
+        """Return where changes find a user's password: under `passwords`, or as `password` if that is writable."""
         name = user.lower()
         if name in self.passwords:
             return self.passwords[name]

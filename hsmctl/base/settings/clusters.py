@@ -19,7 +19,7 @@ _PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
 
 
 def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
-    """The context as it applies to one cluster; the id is empty for a cluster that has yet to be created.
+    """Return the context as it applies to one cluster; the id is empty for a cluster that has yet to be created.
 
     The table of its id applies; without one, the table of its name.
 
@@ -35,7 +35,7 @@ def for_cluster(context: Context, cluster_id: str, name: str) -> Context:
 
 
 def placeholder_value(cluster_id: str, name: str) -> str:
-    """What `{cluster}` stands for: the cluster's name if that is a plain one, else its id.
+    """Return what `{cluster}` stands for: the cluster's name if that is a plain one, else its id.
 
     Raises:
         UsageError: the cluster has neither.
@@ -49,20 +49,20 @@ def placeholder_value(cluster_id: str, name: str) -> str:
 
 
 def depends_on_name(context: Context, cluster_id: str) -> bool:
-    """Whether the settings of this cluster can only be known with its Name tag."""
+    """Return whether the settings of this cluster can only be known with its Name tag."""
     if cluster_id in context.cluster:
         return has_placeholder(_with_table(context, context.cluster[cluster_id]))
     return has_placeholder(context) or any(not key.startswith(ID_PREFIX) for key in context.cluster)
 
 
 def every_variant(context: Context) -> Iterator[Context]:
-    """The context for any cluster without a table, and for that of each table; `{cluster}` stays in them."""
+    """Yield the context for any cluster without a table, and for that of each table; `{cluster}` stays in them."""
     for entry in (ClusterEntry(), *context.cluster.values()):
         yield _with_table(context, entry)
 
 
 def cluster_folder_roots(context: Context) -> Iterator[Path]:
-    """The folders in which each cluster has a folder for its password files: `vault` for `vault/{cluster}/admin`."""
+    """Return the folders that hold a password folder for each cluster: `vault` for `vault/{cluster}/admin`."""
     for variant in every_variant(context):
         for source in (variant.password, *variant.passwords.values()):
             if source and source.kind is SourceKind.FILE and PLACEHOLDER in str(Path(source.where[0]).parent):
@@ -70,22 +70,22 @@ def cluster_folder_roots(context: Context) -> Iterator[Path]:
 
 
 def differs_by_cluster(context: Context) -> bool:
-    """Whether clusters can have different settings in this context."""
+    """Return whether clusters can have different settings in this context."""
     return bool(context.cluster) or has_placeholder(context)
 
 
 def has_placeholder(context: Context) -> bool:
-    """Whether a setting of the context or of one of its tables has `{cluster}`."""
+    """Return whether a setting of the context or of one of its tables has `{cluster}`."""
     return any(PLACEHOLDER in text for text in _names(context))
 
 
 def is_template(source: Source) -> bool:
-    """Whether a source has `{cluster}`, so that it cannot be read without a cluster."""
+    """Return whether a source has `{cluster}`, so that it cannot be read without a cluster."""
     return any(PLACEHOLDER in part for part in source.where)
 
 
 def filled(context: Context, word: str) -> Context:
-    """The context with this word in the place of `{cluster}`."""
+    """Return the context with this word in the place of `{cluster}`."""
     customer_ca = context.customer_ca and Path(str(context.customer_ca).replace(PLACEHOLDER, word))
     return replace(
         context,
@@ -104,7 +104,7 @@ def _fill_placeholder(source: Source, word: str) -> Source:
 
 
 def _names(context: Context) -> Iterator[str]:
-    """Every text in which `{cluster}` is replaced."""
+    """Yield every text in which `{cluster}` is replaced."""
     sources = [token.password for token in context.tokens]
     tables: list[Context | ClusterEntry] = [context, *context.cluster.values()]
     for table in tables:
@@ -115,7 +115,7 @@ def _names(context: Context) -> Iterator[str]:
 
 
 def unassigned_clients(context: Context) -> tuple[ClientEntry, ...]:
-    """The client hosts that no table lists; they are for the clusters that list none."""
+    """Return the client hosts that no table lists; they are for the clusters that list none."""
     assigned = {name for entry in context.cluster.values() for name in entry.clients or ()}
     return tuple(client for client in context.clients if client.name not in assigned)
 

@@ -60,22 +60,22 @@ class ConfigFile:
 
     @property
     def text(self) -> str:
-        """The text with the changes so far."""
+        """Return the text with the changes so far."""
         return self._text.text
 
     @property
     def context_names(self) -> tuple[str, ...]:
-        """The names of its contexts."""
+        """Return the names of its contexts."""
         contexts = self._document.get("context")
         return tuple(contexts) if isinstance(contexts, dict) else ()
 
     @property
     def default_context(self) -> str:
-        """The name of the default context; empty if there is none."""
+        """Return the name of the default context; empty if there is none."""
         return str(self._document.get("default_context", ""))
 
     def contexts(self) -> dict[str, Context]:
-        """The contexts with the changes so far."""
+        """Return the contexts with the changes so far."""
         return contexts_in(decoded(self.text.encode(), str(self.path)), self.path)
 
     def has(self, context: str, name: str) -> bool:
@@ -83,7 +83,7 @@ class ConfigFile:
         return self._value(self._path_of(context, parse_key(name))) is not None
 
     def password_places(self, context: str) -> dict[str, str]:
-        """By key, the places of a context's passwords as they are typed; a command's arguments may be secret."""
+        """Return by key the places of a context's passwords as typed; a command's arguments may be secret."""
         return dict(_password_places((), self._value(("context", context))))
 
     def add_context(self, name: str, *, like: str = "") -> None:
@@ -156,7 +156,7 @@ class ConfigFile:
             self._text.add_section(path[:2], {})  # its last dotted key is gone
 
     def _warn_of_kept_password(self, path: KeyPath, user: str) -> None:
-        """Another user's password would count towards locking this one."""
+        """Warn if the user changes and the password stays: another user's would count towards locking this one."""
         former = self._value(path)
         if former and str(former).lower() != user.lower() and self._value((*path[:-1], "password")):
             self.warnings.append(f"password is still the one that {former} had; set it too unless it is that of {user}")
@@ -180,7 +180,7 @@ class ConfigFile:
         return list(members) if isinstance(members, dict) else []
 
     def _path_of(self, context: str, key: Key) -> KeyPath:
-        """Where the key is, or would be: a named table of a list has a position, and user names have no case."""
+        """Return where the key is, or would be: a named table of a list has a position, and user names have no case."""
         if key.parts[0] == UI:
             return key.parts
         self._check_exists(context)
@@ -214,7 +214,7 @@ class ConfigFile:
             self._add_table(path, {})
 
     def _list_in_force(self, context: str, path: KeyPath) -> list[object]:
-        """The list that is extended: a cluster without its own starts with what it has inherited."""
+        """Return the list that is extended: a cluster without its own starts with what it has inherited."""
         own = self._value(path)
         if own is not None or path[2] != "cluster":
             return own if isinstance(own, list) else []
@@ -234,7 +234,7 @@ class ConfigFile:
             self._put(path, [name for name in names if name != client])
 
     def _value(self, path: KeyPath) -> Any:  # noqa: ANN401 - any value of TOML
-        """None if there is none."""
+        """Return the value at a path, or None if there is none."""
         value: Any = self._document
         for part in path:
             is_in_table = isinstance(value, dict) and part in value
@@ -269,7 +269,7 @@ class ConfigFile:
         self._check_meaning()
 
     def _parent(self, path: KeyPath) -> Any:  # noqa: ANN401 - a table or a list
-        """The table or list that holds the value, made if necessary; another value in its place is not replaced."""
+        """Return the table or list that holds the value, made if necessary; another value there is not replaced."""
         parent: Any = self._document
         for depth, (part, inner) in enumerate(pairwise(path), 1):
             kind = list if isinstance(inner, int) else dict
@@ -280,7 +280,7 @@ class ConfigFile:
         return parent
 
     def _check_meaning(self) -> None:
-        """A way of writing TOML that the change does not fit must not change any other setting."""
+        """Check that the edit has changed no other setting, as it could in TOML that is written unusually."""
         try:
             is_right = _without_empty(self._text.document()) == _without_empty(self._document)
         except ValueError:
@@ -290,7 +290,7 @@ class ConfigFile:
 
 
 def context_name_for(profile: str | None) -> str:
-    """The name that a context gets after its AWS profile."""
+    """Return the name that a context gets after its AWS profile."""
     name = "-".join(re.findall(r"[A-Za-z0-9]+", profile or ""))[:64]
     return "default" if name in ("", LAB) else name
 
@@ -336,7 +336,7 @@ def _check_value(key: Key, value: object, path: Path) -> None:
 
 
 def _new_problems(before: ConfigFile, after: ConfigFile, environ: Mapping[str, str]) -> Iterator[str]:
-    """Warnings about what may yet appear. A file that was invalid can be corrected step by step.
+    """Warn of what may yet appear. A file that was invalid can be corrected step by step.
 
     Raises:
         UsageError: a change has made a setting wrong.
@@ -382,7 +382,7 @@ def _password_places(path: KeyPath, value: object) -> Iterator[tuple[str, str]]:
 
 
 def _without_empty(value: object) -> object:
-    """A table without keys may or may not be written down."""
+    """Drop the tables without keys, which may or may not be written down."""
     if isinstance(value, list):
         return [_without_empty(element) for element in value]
     if isinstance(value, dict):
@@ -393,7 +393,7 @@ def _without_empty(value: object) -> object:
 
 @contextmanager
 def _lock_folder(path: Path, folder: Path) -> Iterator[None]:
-    """The folder is locked, because the file is replaced by a new one."""
+    """Lock the folder and not the file, because the file is replaced by a new one."""
     with explained(path, "written"):
         descriptor = os.open(private_folder(folder), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

@@ -65,7 +65,7 @@ class ClientEntry:
 
     @property
     def remote(self) -> bool:
-        """Whether it is another machine on which hsmctl can run programs."""
+        """Return whether it is another machine on which hsmctl can run programs."""
         return bool(self.host or self.exec)
 
 
@@ -97,7 +97,7 @@ class AccountEntry:
     external_id: str = ""
 
     def role_arn(self, partition: str, account: str) -> str:
-        """The ARN of the role in an account."""
+        """Return the ARN of the role in an account."""
         if self.role.startswith("arn:"):
             return self.role
         return f"arn:{partition}:iam::{account}:role/{self.role}"

@@ -44,7 +44,7 @@ BLANKS = frozenset(
 
 
 def config_set(settings: Mapping[str, str], *, add: bool = False, like: str = "", context: str = "") -> Command:
-    """The command that makes these settings: dotted keys with their values as they are typed.
+    """Return the command that makes these settings: dotted keys with their values as they are typed.
 
     With `add`, lists are extended. A new section of a cluster starts as a copy of the one that `like` names.
     """
@@ -53,17 +53,17 @@ def config_set(settings: Mapping[str, str], *, add: bool = False, like: str = ""
 
 
 def config_unset(*keys: str, context: str = "") -> Command:
-    """The command that removes these settings."""
+    """Return the command that removes these settings."""
     return Command("config unset", *keys, cluster=None, options={"--context": context})
 
 
 def settings_of(member: str, /, **values: str) -> dict[str, str]:
-    """Settings of one client, token or cluster, such as `clients.app1`, under their dotted keys."""
+    """Return the settings of one client, token or cluster, such as `clients.app1`, under their dotted keys."""
     return {f"{member}.{key}": value for key, value in values.items()}
 
 
 def set_client(name: str, /, **values: str) -> Command:
-    """The command that adds or changes a client host."""
+    """Return the command that adds or changes a client host."""
     return config_set(settings_of(f"clients.{name}", **values))
 
 
@@ -75,7 +75,7 @@ def add_waiver(rule_id: str, about: str) -> Command:
 
 
 def set_token(name: str, /, **values: str) -> Command:
-    """The command that adds or changes a token."""
+    """Return the command that adds or changes a token."""
     return config_set(settings_of(f"tokens.{name}", **values))
 
 
@@ -93,19 +93,19 @@ class ClusterSection:
         return settings_of(f"cluster.{self.name}", **values)
 
     def command(self, values: Mapping[str, str], *, add: bool = False) -> Command:
-        """The command that makes them."""
+        """Return the command that makes these settings for the cluster."""
         return config_set(self.settings(values), add=add, like=self.like)
 
 
 def password_key(context_user: str, user: str) -> str:
-    """The key with the source of a user's password, in a context or a section whose crypto user is `context_user`."""
+    """Return the key for a user's password, in a context or a section whose crypto user is `context_user`."""
     if user.lower() == context_user.lower():
         return "password"
     return f"passwords.{user}"
 
 
 def example_hint(key: Key, context: str) -> str:
-    """How to correct a key of the file whose value is missing or of the wrong kind."""
+    """Return how to correct a key of the file whose value is missing or of the wrong kind."""
     if key.kind in _EXAMPLES:
         return config_set({str(key): _EXAMPLES[key.kind]}, context=context)
     remove = config_unset(str(key), context=context)
@@ -117,18 +117,18 @@ def example_hint(key: Key, context: str) -> str:
 
 
 def access_hint(account: str) -> str:
-    """The setting that lets hsmctl read the network of another account."""
+    """Return the setting that lets hsmctl read the network of another account."""
     says = f"give account {account} a role with the policy of `hsmctl iam policy network`, and name it: "
     return says + config_set({f"accounts.{account}.role": NAME})
 
 
 def allow_sudo(client: str) -> str:
-    """How to let hsmctl work as root on a client host."""
+    """Return how to let hsmctl work as root on a client host."""
     return f"allow sudo without a password on {client}, then run: " + set_client(client, sudo="true")
 
 
 def set_token_cluster(token: str = NAME) -> str:
-    """How to say which cluster a token is."""
+    """Return how to say which cluster a token is."""
     return "name the token's cluster: " + set_token(token, cluster=CLUSTER_ID)
 
 

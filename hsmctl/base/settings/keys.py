@@ -150,17 +150,17 @@ class Key:
         return dotted(self.parts)
 
     def below(self, *parts: str | int) -> Key:
-        """The key as seen from a table further up."""
+        """Return the key as seen from a table further up."""
         return Key((*parts, *self.parts), self.kind, self.siblings)
 
 
 def dotted(parts: Iterable[str | int]) -> str:
-    """The name of a key with these parts."""
+    """Return the name of a key with these parts."""
     return "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in parts)[1:]
 
 
 def parse_key(text: str) -> Key:
-    """The key with this dotted name; the name of a client, token or cluster may itself contain dots."""
+    """Return the key with this dotted name; the name of a client, token or cluster may itself contain dots."""
     if text.startswith(f"{UI}."):
         return _key_among(text.removeprefix(f"{UI}."), UI_KEYS).below(UI)
     return _key_among(text, CONTEXT_KEYS)
@@ -191,7 +191,7 @@ def _member_key(text: str, keys: Keys) -> Key:
 
 
 def _unquote_name(name: str) -> str:
-    """A name may be typed as TOML writes it."""
+    """Strip the quotes from a name that was typed as TOML writes it."""
     if len(name) > 2 and name[0] == name[-1] == '"':
         return name[1:-1]
     return name

@@ -7,7 +7,7 @@ from hsmctl.base.settings.hints import SET_CUSTOMER_CA
 
 
 def customer_ca_hint(error: HsmctlError) -> str:
-    """What to do if the context's customer CA cannot be used."""
+    """Return what to do if the context's customer CA cannot be used."""
     if isinstance(error, NoCustomerCa):
         return SET_CUSTOMER_CA
     return "put the certificate of the cluster's CA into the file that customer_ca names"

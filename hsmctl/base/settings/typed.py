@@ -22,7 +22,7 @@ _FLAGS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "o
 
 
 def typed_value(key: Key, text: str) -> object:
-    """The value for the file. No error repeats the text, which could be a password.
+    """Return the value for the file. No error repeats the text, which could be a password.
 
     Raises:
         UsageError: the key takes no value, or not this one.
@@ -44,7 +44,7 @@ def typed_value(key: Key, text: str) -> object:
 
 
 def typed_settings(values: Mapping[str, Any], above: str = "") -> dict[str, str]:
-    """Values as the file has them, as they would be typed: by dotted key. None is left out."""
+    """Return the values as the file has them, as they would be typed: by dotted key. None is left out."""
     settings: dict[str, str] = {}
     for name, value in values.items():
         key = f"{above}{name}"
@@ -64,7 +64,7 @@ def typed_settings(values: Mapping[str, Any], above: str = "") -> dict[str, str]
 
 
 def typed_source(source: Source) -> str:
-    """A source as it is typed."""
+    """Return a source as it is typed."""
     if source.kind is SourceKind.PROMPT:
         return source.kind
     if source.kind is SourceKind.COMMAND:
@@ -73,7 +73,7 @@ def typed_source(source: Source) -> str:
 
 
 def unknown_key(key: Key) -> UsageError:
-    """The error for a key that does not exist, or that only has other keys below it."""
+    """Return the error for a key that does not exist, or that only has other keys below it."""
     if key.kind in MAP_VALUES:
         return UsageError(str(key), "it has a value for each name", f"write {key}.NAME")
     if key.kind in MEMBER_KEYS:
@@ -116,7 +116,7 @@ def _texts(text: str) -> list[str]:
 
 
 def _array(text: str) -> list[str]:
-    """A list as the file has it, for elements with commas."""
+    """Return a list as the file has it, for elements with commas."""
     try:
         elements = toml_document(f"list = {text}", "list")["list"]
     except UsageError:
@@ -136,7 +136,7 @@ def _command(text: str) -> list[str]:
 
 
 def _path(text: str) -> str:
-    """A typed path starts at the current folder, but a relative one in the file would start at the file's."""
+    """Convert a typed path, which starts at the current folder, for the file, where it would start at the file's."""
     if text.startswith("~"):
         return text
     return str(Path(text).absolute())

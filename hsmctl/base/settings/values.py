@@ -42,7 +42,7 @@ _THIS_MACHINE = "local"
 
 
 def context_values(found: Mapping[str, object], what: str, path: Path, *, of_lab: bool) -> dict[str, Any]:
-    """The values of the table of a context by key; the lab has additional keys."""
+    """Return the values of the table of a context by key; the lab has additional keys."""
     values = _values(found, LAB_KEYS if of_lab else CONTEXT_KEYS, what, path)
     hosts = [client.name for client in values.get("clients", ())]
     for key, entry in values.get("cluster", {}).items():
@@ -54,7 +54,7 @@ def context_values(found: Mapping[str, object], what: str, path: Path, *, of_lab
 
 
 def ui_values(found: Mapping[str, object], what: str, path: Path) -> dict[str, Any]:
-    """The values of the table of the terminal UI by key."""
+    """Return the values of the table of the terminal UI by key."""
     return _values(found, UI_KEYS, what, path)
 
 
@@ -66,7 +66,7 @@ def refuse_unknown(table: Iterable[str], known: Iterable[str], prefix: str) -> N
 
 
 def nearest(word: str, known: Iterable[str]) -> str:
-    """A hint with the most similar known word; empty if there is none."""
+    """Return a hint with the most similar known word; empty if there is none."""
     from difflib import get_close_matches
 
     near = get_close_matches(word, list(known), 1)
@@ -76,7 +76,7 @@ def nearest(word: str, known: Iterable[str]) -> str:
 
 
 def table(raw: object, what: str, _: Path) -> dict[str, object]:
-    """The value, if it is a table."""
+    """Return the value, if it is a table."""
     if not isinstance(raw, dict):
         raise UsageError(what, "not a section", _example(what))
     return raw
@@ -252,7 +252,7 @@ def _price(raw: object, what: str, _: Path) -> Decimal:
 
 
 def _date(raw: object, what: str, _: Path) -> date:
-    """A date, with or without quotes."""
+    """Return a date, with or without quotes."""
     try:
         if type(raw) is date:
             return raw
@@ -281,7 +281,7 @@ def _kind(raw: object, what: str, path: Path) -> ContextKind:
 
 
 def _path(raw: object, what: str, path: Path) -> Path:
-    """A path; a relative one starts at the folder of the configuration file."""
+    """Return a path; a relative one starts at the folder of the configuration file."""
     return path.parent / at_home(_string(raw, what, path))
 
 

@@ -82,7 +82,7 @@ class SqliteHistory:
             )
 
     def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
-        """The checks of a scope, or of all scopes, in the order in which they were made, whatever the clock said."""
+        """Return the checks of one or all scopes in the order in which they were made, whatever the clock said."""
         query = "SELECT id, at, scope, verdict, says, exit, keys FROM checks WHERE at >= :since"
         if scope is not None:
             query += " AND scope = :scope"
@@ -91,7 +91,7 @@ class SqliteHistory:
             return tuple(_past(database, row) for row in sorted(rows))
 
     def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
-        """The problems that releases up to ee147d6c have stored."""
+        """Return the problems that releases up to ee147d6c have stored."""
         with self._reading() as database:
             tables = _tables(database)
             queries = {
@@ -106,7 +106,7 @@ class SqliteHistory:
             )
 
     def memory(self, cluster_id: str) -> Memory:
-        """The observations of a cluster."""
+        """Return the observations of a cluster."""
         with self._reading() as database:
             return _memory(database, cluster_id)
 
@@ -119,7 +119,7 @@ class SqliteHistory:
             return memory
 
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
-        """When the keys that still exist in this scope were first found."""
+        """Return when the keys that still exist in this scope were first found."""
         with self._reading() as database:
             rows = database.execute("SELECT class, key_id, label, first_seen FROM sightings WHERE scope = ?", (scope,))
             return {_identity(*row[:3]): datetime.fromisoformat(row[3]) for row in rows}
@@ -247,7 +247,7 @@ def _identity(object_class: str, key_id: bytes, label: bytes) -> Identity:
 
 
 def _text(moment: datetime) -> str:
-    """A time as text, in a form that sorts correctly."""
+    """Format a time as text, in a form that sorts correctly."""
     return moment.isoformat(timespec="microseconds")
 
 
@@ -264,7 +264,7 @@ class History(Protocol):
         ...
 
     def checks(self, scope: str | None, since: datetime) -> tuple[PastCheck, ...]:
-        """The checks of a scope, or of all scopes, oldest first.
+        """Return the checks of a scope, or of all scopes, oldest first.
 
         Raises:
             Unreachable: the history cannot be read now.
@@ -273,11 +273,11 @@ class History(Protocol):
         ...
 
     def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
-        """The problems that earlier releases have stored on this machine; raises the errors of `checks`."""
+        """Return the problems that earlier releases have stored on this machine; raises the errors of `checks`."""
         ...
 
     def memory(self, cluster_id: str) -> Memory:
-        """The observations of a cluster; raises the errors of `checks`."""
+        """Return the observations of a cluster; raises the errors of `checks`."""
         ...
 
     def change_memory(self, cluster_id: str, change: Callable[[Memory], Memory]) -> Memory:
@@ -285,7 +285,7 @@ class History(Protocol):
         ...
 
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
-        """When the keys that still exist in this scope were first found. They can be older than that.
+        """Return when the keys that still exist in this scope were first found. They can be older than that.
 
         Raises:
             Unreachable: the history cannot be read now.

@@ -65,7 +65,7 @@ def state_problems(folder: Path, clock: Clock, read: Callable[[Path], object]) -
 
 
 def _matching(folder: Path, patterns: Iterable[str]) -> list[Path]:
-    """The paths that can be looked at, without temporary files and those that were set aside."""
+    """Return the paths that can be looked at, without temporary files and those that were set aside."""
     names = (name for pattern in patterns for name in sorted(glob(pattern, root_dir=folder)))  # noqa: PTH207
     return [folder / name for name in names if ".damaged" not in name and os.access(folder / name, os.F_OK)]
 
@@ -81,7 +81,7 @@ def _write_failure(folder: Path, nearest: Path) -> Iterator[StateProblem]:
 
 
 def _disk(folder: Path) -> Iterator[StateProblem]:
-    """Whether something can be written."""
+    """Check whether something can be written."""
     disk = os.statvfs(folder)
     if disk.f_flag & os.ST_RDONLY:
         yield StateProblem(says=f"{folder} is on a read-only file system", next_step="set HSMCTL_STATE_HOME")
@@ -90,7 +90,7 @@ def _disk(folder: Path) -> Iterator[StateProblem]:
 
 
 def _access(path: Path, mode: int) -> Iterator[StateProblem]:
-    """Whether a file belongs to this user alone."""
+    """Check whether a file belongs to this user alone."""
     status = path.stat()
     name = quote(str(path))
     if status.st_uid != os.geteuid():
@@ -135,7 +135,7 @@ def _journal(journal: FileJournal, path: Path) -> Iterator[StateProblem]:
 
 
 def _content(path: Path, read: Callable[[Path], object]) -> Iterator[StateProblem]:
-    """Whether the content can be read, and by this version."""
+    """Check whether the content can be read, and by this version."""
     try:
         if not path.stat().st_size:
             yield _damage_problem(path, "is empty")
