@@ -108,7 +108,7 @@ class StatusChecks(Service):
     """The clusters of one region of a context."""
 
     def look(self, options: StatusOptions) -> tuple[ClusterStatus, ...]:
-        """The status of every cluster, worst first.
+        """Return the status of every cluster, worst first.
 
         Raises:
             Denied: IAM does not allow cloudhsm:DescribeClusters, or the account is not the context's.
@@ -197,7 +197,7 @@ class StatusChecks(Service):
         return {user: outcome.value for user, outcome in outcomes if isinstance(outcome, Ok)}
 
     def stored(self, cluster_id: str) -> Outcome[Memory]:
-        """What earlier commands stored about a cluster; AWS's other services are not asked."""
+        """Return what earlier commands stored about a cluster; AWS's other services are not asked."""
         try:
             return Ok(self._memory(cluster_id))
         except HsmctlError as error:
@@ -210,7 +210,7 @@ class StatusChecks(Service):
         return _Journal(interrupted, earlier_actions(records, all_operations))
 
     def _clusters(self, names: Sequence[str]) -> list[Cluster]:
-        """The clusters with these ids or names; without any, those of the context that are not deleted."""
+        """Return the clusters with these ids or names; without any, those of the context that are not deleted."""
         if not all(map(is_id, names)):
             clusters = self._read_clusters(())  # AWS cannot be asked for a name
             named_ids = {called(name, clusters).cluster_id for name in names}
@@ -259,7 +259,7 @@ class StatusChecks(Service):
         return any(entry.source for entry in self.connection.context_of(cluster).clients)
 
     def _certificates(self, cluster: Cluster) -> Iterator[CertificateExpiry]:
-        """Each certificate of the cluster, and the customer CA's."""
+        """Yield each certificate of the cluster, and the customer CA's."""
         texts = {name.replace("_", " "): getattr(cluster.certificates, name) for name in _CERTIFICATES}
         if cluster.certificates.cluster:
             texts["customer CA"] = self._customer_ca(cluster)
@@ -281,7 +281,7 @@ class StatusChecks(Service):
         return recall(self.connection.history, cluster_id, self.clock.now())
 
     def _customer_ca(self, cluster: Cluster) -> str | None:
-        """The customer CA's certificate; None where the context names none.
+        """Return the customer CA's certificate; None where the context names none.
 
         Raises:
             Unreachable: it cannot be read.
@@ -302,7 +302,7 @@ def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
 
 
 def _operations_of(cluster_id: str, journal: Outcome[_Journal]) -> Outcome[Sequence[str]]:
-    """The ids of the operations on one cluster."""
+    """Return the ids of the operations on one cluster."""
     if isinstance(journal, Failed):
         return journal
     return Ok([operation.operation_id for operation in journal.value.interrupted if operation.target == cluster_id])
@@ -342,14 +342,14 @@ class RegionStatus:
 
     @property
     def error(self) -> HsmctlError | None:
-        """Why the region could not be read."""
+        """Return why the region could not be read."""
         if isinstance(self.outcome, Failed):
             return self.outcome.error
         return None
 
 
 def read_regions(regions: Sequence[RegionReader], clock: Clock, seconds: float) -> tuple[RegionStatus, ...]:
-    """The results of all regions, in the order given; a silent region does not hide the others."""
+    """Return the results of all regions, in the order given; a silent region does not hide the others."""
     deadline = clock.monotonic() + seconds
     queries = []
     for region in regions:

@@ -34,7 +34,7 @@ class Sources:
 
 
 def choose_sources(context: Context, request: SyncRequest, cluster_id: str | None) -> Sources:
-    """The sources of a check. A lab is checked as a real cluster is, unless its HSMs are asked for.
+    """Return the sources of a check. A lab is checked as a real cluster is, unless its HSMs are asked for.
 
     Raises:
         UsageError: the options do not fit together.
@@ -63,7 +63,7 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
 
 
 def has_evidence(context: Context, cluster_id: str | None) -> bool:
-    """Whether the context has a cluster to ask. Client hosts may also be there only for tokens outside AWS."""
+    """Return whether the context has a cluster to ask. Client hosts may also be there only for tokens outside AWS."""
     has_token = bool(cluster_tokens(context, cluster_id) if cluster_id else context.tokens)
     if not (has_token or context.conveniences.hsms_are_tokens):
         return True
@@ -77,7 +77,7 @@ def has_evidence(context: Context, cluster_id: str | None) -> bool:
 
 
 def plain_levels(context: Context) -> frozenset[EvidenceLevel]:
-    """The evidence that is read unless an option chooses it; only AWS's counts, if nothing leads to the HSMs."""
+    """Return the evidence that is read unless an option chooses it; only AWS's counts, if nothing leads to the HSMs."""
     if has_client_host(context) or context.conveniences.hsms_are_tokens or any(map(is_cluster_token, context.tokens)):
         return frozenset(EvidenceLevel)
     return frozenset({EvidenceLevel.CONTROL})
@@ -89,12 +89,12 @@ def is_only_counted(context: Context) -> bool:
 
 
 def _compares_tokens(context: Context, cluster_id: str | None) -> bool:
-    """Whether the context has several tokens to compare, unless they all belong to other clusters than the named."""
+    """Return whether the context has several tokens to compare, unless all belong to other clusters."""
     if len(context.tokens) < 2:
         return False
     return cluster_id is None or any(token.cluster in ("", cluster_id) for token in context.tokens)
 
 
 def required_users(context: Context) -> RequiredUsers:
-    """Whose keys the settings of one cluster want listed."""
+    """Return whose keys the settings of one cluster want listed."""
     return RequiredUsers.of(context.checked_users, context.count_only_users)

@@ -31,7 +31,7 @@ class FurtherUsers:
     """
 
     def __init__(self, connection: Connection, replicas: Sequence[Replica], own_logins: Mapping[str, Login]) -> None:
-        """Passwords that are not stored are asked for now."""
+        """Prepare the logins, and ask now for the passwords that are not stored."""
         self._connection = connection
         self._listings = connection.use(KeyListings)
         self._reads_others = all(replica.cluster_id for replica in replicas)
@@ -49,7 +49,7 @@ class FurtherUsers:
         FanOut(cluster_ids, lambda cluster_id: self._logins_of(cluster_id, deadline), self._connection.clock)
 
     def logins(self, replica: Replica, inventory: Inventory, deadline: float) -> Sequence[Login]:
-        """The users who can show more of a replica than this inventory by its own user."""
+        """Return the users who can show more of a replica than this inventory by its own user."""
         cluster_id = replica.cluster_id
         if not cluster_id:
             return ()
@@ -67,12 +67,12 @@ class FurtherUsers:
                 self._logins[replica.cluster_id] = replace(logins, left_out=logins.left_out.with_error(user, error))
 
     def comparable(self, readings: Sequence[Reading]) -> list[Reading]:
-        """The readings without the users that one of the clusters has and did not list."""
+        """Return the readings without the users that one of the clusters has and did not list."""
         left_out = self._left_out()
         return [without_users(reading, left_out) for reading in readings]
 
     def key_scopes(self, readings: Sequence[Reading]) -> Mapping[str, KeyScope]:
-        """What comparable readings cover of each cluster of which a replica was read."""
+        """Return what comparable readings cover of each cluster of which a replica was read."""
         scopes = {}
         for cluster_id in self._locks:
             inventories = [
@@ -109,7 +109,7 @@ class FurtherUsers:
         return KeyScope.of(listed_keys, listed_by, others, counted_keys)
 
     def _left_out(self) -> set[str]:
-        """The users that a cluster has, or may have, and did not list."""
+        """Return the users that a cluster has, or may have, and did not list."""
         all_logins = dict(self._logins)
         asked = {login.user.lower() for logins in all_logins.values() for login in logins.logins}
         users: set[str] = set()
@@ -121,7 +121,7 @@ class FurtherUsers:
         return users
 
     def _logins_of(self, cluster_id: str, deadline: float) -> ListingLogins:
-        """Chosen once for each cluster. Without its list of users, only those that the settings name log in."""
+        """Choose a cluster's logins once. Without its list of users, only those that the settings name log in."""
         with self._locks[cluster_id]:
             if cluster_id not in self._logins:
                 clock = self._connection.clock
@@ -136,7 +136,7 @@ class FurtherUsers:
             return self._logins[cluster_id]
 
     def _choose(self, cluster_id: str, deadline: float) -> ListingLogins:
-        """The logins among the cluster's users; if some are left out, with AWS's count of keys."""
+        """Return the logins among the cluster's users; if some are left out, with AWS's count of keys."""
         with self._connection.console.open(cluster_id) as console:
             users = console.users()
         only: set[str] = set()
@@ -167,5 +167,5 @@ class FurtherUsers:
         return [user for user in self._connection.named_crypto_users(cluster_id) if user not in own_users]
 
     def _users_of(self, cluster_id: str) -> set[str]:
-        """The users that the cluster's replicas log in as anyway."""
+        """Return the users that the cluster's replicas log in as anyway."""
         return {self._own_users[replica.name] for replica in self._replicas if replica.cluster_id == cluster_id}

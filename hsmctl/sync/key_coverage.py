@@ -49,7 +49,7 @@ class Coverage:
 
     @property
     def line(self) -> str:
-        """The result with its mark and the next step."""
+        """Return the result with its mark and the next step."""
         mark = {True: Mark.REPORTED, False: Mark.BAD, None: Mark.UNPROVEN}[self.everywhere]
         line = f"{mark.glyph} {self.says}"
         if self.fix:
@@ -148,7 +148,7 @@ class CoverageWatch:
 
 
 def reported_keys(session: CliSession, identity: Identity) -> list[ReportedKey]:
-    """The keys that cloudhsm-cli lists with this class, id and label."""
+    """Return the keys that cloudhsm-cli lists with this class, id and label."""
     keys, _ = session.keys({"class": identity.object_class.value, **_name_filter(identity)})
     return _keys_with_identity(keys, identity)
 
@@ -160,7 +160,7 @@ def _name_filter(identity: Identity) -> dict[str, str]:
 
 
 def _keys_with_identity(keys: Sequence[ReportedKey], identity: Identity) -> list[ReportedKey]:
-    """Of the keys that pass its `_name_filter`, those with this identity."""
+    """Return the keys with this identity, among those that pass its `_name_filter`."""
     with_label = [key for key in keys if key.label.encode(errors="surrogateescape") == identity.label]
     if identity.key_id:
         return with_label
@@ -168,7 +168,7 @@ def _keys_with_identity(keys: Sequence[ReportedKey], identity: Identity) -> list
 
 
 def _not_everywhere(session: CliSession, identities: Sequence[Identity], fix: str) -> list[Identity]:
-    """The keys that a connected HSM lacks. The halves of a pair are read together.
+    """Return the keys that a connected HSM lacks. The halves of a pair are read together.
 
     Raises:
         Conflict: cloudhsm-cli does not say.

@@ -87,7 +87,7 @@ class KeyRepair(Service):
     """Plans and runs repairs of keys on clusters."""
 
     def playbook(self) -> Playbook:
-        """How to run these plans; each step can be repeated."""
+        """Return how to run these plans; each step can be repeated."""
         runners: dict[str, Runner] = {
             RepairAction.HOLD: Runner(self._hold, self._existing_hold),
             RepairAction.SET_ATTRIBUTE: Runner(self._set, lambda _, __: None),
@@ -163,7 +163,7 @@ class KeyRepair(Service):
         return self._plan(cluster, access, reported, step, owner)
 
     def _repairable_key(self, cluster: Cluster, access: AdminAccess, key: str, owner: str | None) -> ReportedKey:
-        """The one key with this label or key reference, if it can be repaired.
+        """Return the one key with this label or key reference, if it can be repaired.
 
         Raises:
             Conflict: There is none, or several, or it is not on every HSM, or changing it needs approvals.
@@ -192,7 +192,7 @@ class KeyRepair(Service):
         return reported
 
     def _steps_for_missing(self, cluster: Cluster, access: AdminAccess, key: ReportedKey) -> tuple[NextStep, ...]:
-        """What a sync check advises for a key that is not on every HSM."""
+        """Return what a sync check advises for a key that is not on every HSM."""
         report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), access.host or None, may_prompt=True)
         return next((finding.steps for finding in report.findings if key.reference in finding.references), ())
 
@@ -256,7 +256,7 @@ class KeyRepair(Service):
 
     @contextmanager
     def _session(self, inputs: _ClusterInputs) -> Iterator[CliSession]:
-        """A session of the key's owner on a client host."""
+        """Open a session of the key's owner on a client host."""
         login = self._login(inputs)
         with (
             self.connection.console.open(inputs.cluster_id, inputs.host or None) as console,

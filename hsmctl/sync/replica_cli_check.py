@@ -76,7 +76,7 @@ class ReplicaCliChecks(Service):
         return checks.with_observation(report, memory, listed, report.scope.users, deadline, every_hsm=not degraded)
 
     def users(self, cluster: Cluster, *, seconds: float) -> Mapping[str, Sequence[HsmUser]]:
-        """The users of each ACTIVE HSM; raises as `check` does."""
+        """Return the users of each ACTIVE HSM; raises as `check` does."""
         deadline = self.clock.monotonic() + seconds
         serials: set[str] = set()
         users = {}
@@ -139,7 +139,7 @@ class ReplicaCliChecks(Service):
         memory: Memory,
         deadline: float,
     ) -> Mapping[Identity, datetime]:
-        """When the missing keys were made that the audit logs show as new, unless an HSM that lacks one has had it."""
+        """Return when the missing keys were made that logs show as new, unless an HSM that lacks one has had it."""
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(listings), keys=tuple(cluster_listing.keys.values())
         )
@@ -190,7 +190,7 @@ class _Run:
         """By reference, every key that the cluster has listed, and the user who did."""
 
     def listed_keys(self, listings: Mapping[str, Listing]) -> ListedKeys:
-        """The keys under each name that the HSMs give them. One that was left out of the listings does not agree."""
+        """Return the keys under each name that the HSMs give them. One that the listings left out does not agree."""
         listed: dict[Identity, list[ListedKey]] = {}
         for reference, (key, user) in self._listed.items():
             copies = {name: listing.keys[reference] for name, listing in listings.items() if reference in listing.keys}
@@ -233,7 +233,7 @@ class _Run:
         return Listing(session.serials, keys)
 
     def single_hsms(self, hsms: Sequence[Hsm]) -> list[Listing]:
-        """The listing of each HSM; raises the first failure."""
+        """Return the listing of each HSM; raises the first failure."""
         names = [hsm.hsm_id for hsm in hsms]
         listings = {}
         for name, outcome in each(names, self._single_hsm, clock=self._clock, deadline=self._deadline):
@@ -271,7 +271,7 @@ class _Run:
                 raise self._record_failure(name, error) from error
 
     def _keys(self, session: ReadingSession) -> Mapping[str, ReportedKey]:
-        """All references and labels, and the attributes of the keys that the cluster reports as differing."""
+        """Return all references and labels, and the attributes of the keys that the cluster reports as differing."""
         if len(self._differing) > _MOST_SINGLE_KEYS:
             return _by_reference(session.keys())
         keys = _by_reference(session.keys(verbose=False))
@@ -292,7 +292,7 @@ class _Run:
 
 
 def _addresses(cluster: Cluster, console: CliConsole) -> Mapping[str, str]:
-    """The address of each ACTIVE HSM, of the family that the client host uses."""
+    """Return the address of each ACTIVE HSM, of the family that the client host uses."""
     hsms = cluster.active_hsms
     if not hsms or not all(hsm.address or hsm.address6 for hsm in hsms):
         raise Conflict(

@@ -90,7 +90,7 @@ def _document(
 
 
 def _comparison(report: Report) -> Mapping[str, object]:
-    """A comparison of replicas. Its sentence names crypto users, so it is not included."""
+    """Return a comparison of replicas. Its sentence names crypto users, so it is not included."""
     return {
         "verdict": report.verdict,
         "says": f"{report.verdict}: {counted(len(report.differences), 'differing key')}",
@@ -172,7 +172,7 @@ def _location(finding: CoverageFinding) -> Mapping[str, object]:
 
 
 def _replica(reading: Reading) -> Mapping[str, object]:
-    """One replica: the number of its keys, or why it could not be read."""
+    """Return one replica: the number of its keys, or why it could not be read."""
     replica = reading.replica
     outcome = reading.outcome
     key_count = None
@@ -191,7 +191,7 @@ def _replica(reading: Reading) -> Mapping[str, object]:
 
 
 def _cluster(cluster: Cluster) -> Mapping[str, object]:
-    """The cluster and its HSMs as AWS identifies them, without certificates and tags."""
+    """Return the cluster and its HSMs as AWS identifies them, without certificates and tags."""
     return {
         "cluster_id": cluster.cluster_id,
         "state": cluster.state,
@@ -212,7 +212,7 @@ def _cluster(cluster: Cluster) -> Mapping[str, object]:
 
 
 def _keys(report: Report, *, names: bool) -> Iterator[Mapping[str, object]]:
-    """The keys that differ or are still changing, numbered."""
+    """Yield the keys that differ or are still changing, numbered."""
     replicas = [reading.replica.name for reading in report.readings]
     for number, row in enumerate((*report.differences, *report.unsettled), 1):
         name_fields = {}
@@ -234,7 +234,7 @@ def _holdings(row: ComparedKey) -> Sequence[tuple[Key, ...]]:
 
 
 def _holding(holding: tuple[Key, ...]) -> list[Mapping[str, object]]:
-    """What one replica holds: attributes, and a short hash that shows which copies are equal."""
+    """Return what one replica holds: attributes, and a short hash that shows which copies are equal."""
     return [
         {
             "attributes": sorted(key.attributes),
@@ -252,7 +252,7 @@ def _short_hash(key: Key) -> str | None:
 
 
 def _past_check(check: PastCheck) -> Mapping[str, object]:
-    """An earlier check without the names of its keys."""
+    """Return an earlier check without the names of its keys."""
     return {
         "at": check.at,
         "scope": check.scope,

@@ -284,7 +284,7 @@ def _check_before_writing(session: Session, places: Sequence[Settings], every: f
 
 
 def _log_function(session: Session, log_format: str) -> Callable[[int, str], None]:
-    """What reports a text of the exporter, given its level."""
+    """Return what reports a text of the exporter, given its level."""
     if log_format == "json":
         return log_as_json().log
     return lambda _level, text: session.out.say(text)
@@ -321,7 +321,7 @@ def _rounds(clock: Clock, every: float, count: int | None) -> Iterator[int]:
 
 
 def _publishers(session: Session, contexts: str | None) -> dict[str, MetricPublisher]:
-    """By the label `context` of a collection. Their connections are new, and have the session's present time limit."""
+    """Return the publishers by the label `context`, on new connections with the session's present time limit."""
     connections = {name: session.elsewhere(name) for name in split_names(contexts)}
     connections = connections or {"": session.connected(session.connection.settings)}
     return {name: connection.use(MetricPublisher) for name, connection in connections.items()}
@@ -349,7 +349,7 @@ def _publish(publishers: Mapping[str, MetricPublisher], collection: MetricsColle
 
 
 def _key_check_failures(collection: MetricsCollection, sync_every: float) -> dict[str, ExitCode]:
-    """Why clusters do not meet --require-keys, with the exit code for each."""
+    """Return why clusters do not meet --require-keys, with the exit code for each."""
     max_age = timedelta(seconds=sync_every + _SYNC_SECONDS_BEFORE_WRITING)
     failures = {}
     for place in collection.places:

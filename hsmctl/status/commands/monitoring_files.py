@@ -197,7 +197,7 @@ def _template_warnings(text: str, out: Path | None) -> tuple[str, ...]:
 
 
 def _alarmed_clusters(session: Session, topic_arn: str, names: Sequence[str]) -> list[str]:
-    """The ids of the clusters; raises an error if their alarms could not be deployed, or not notify the topic."""
+    """Return the ids of the clusters; fail if their alarms could not be deployed, or not notify the topic."""
     topic = re.fullmatch(r"arn:aws[a-z-]*:sns:([a-z0-9-]+):\d{12}:[\w-]{1,256}", topic_arn, re.ASCII)
     if not topic:
         raise UsageError("--sns-topic", "it is not the ARN of a standard SNS topic", AwsCommand("sns list-topics"))
@@ -286,7 +286,7 @@ def _has_tokens(session: Session) -> bool:
 
 
 def _job_selection(session: Session) -> list[str]:
-    """The options of a job, with the context and region that are only defaults here."""
+    """Return the options of a job, with the context and region that are only defaults here."""
     words = context_words(session)
     with suppress(HsmctlError):  # the context may exist only in the job's Secret
         context = load(session.flags, session.environ).context
@@ -299,7 +299,7 @@ def _job_selection(session: Session) -> list[str]:
 
 
 def _job_name(selection: Sequence[str]) -> str:
-    """A digest keeps names apart that differ only in what Kubernetes does not allow."""
+    """Name the job. A digest keeps names apart that differ only in what Kubernetes does not allow."""
     if not selection:
         return _JOB_NAME
     suffix = "-" + sha256(json.dumps(selection).encode()).hexdigest()[:8]
@@ -312,7 +312,7 @@ def _kubernetes_name(text: str, length: int) -> str:
 
 
 def _yaml(value: str | list[str]) -> str:
-    """As JSON in ASCII, but without surrogate pairs, which YAML does not have."""
+    """Write a value as JSON in ASCII, but without surrogate pairs, which YAML does not have."""
     text = json.dumps(value, ensure_ascii=False)
     if re.search(r"[\ud800-\udfff]", text):
         raise UsageError("a name or an option", "it is not valid UTF-8", "correct it")

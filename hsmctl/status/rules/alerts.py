@@ -34,7 +34,7 @@ class FindingAlert:
     """The one cause that it is for."""
 
     def matches(self, finding: Problem) -> bool:
-        """Whether a finding meets its condition."""
+        """Return whether a finding meets its condition."""
         if finding.topic not in self.topics or finding.severity not in self.severities:
             return False
         if self.cause:
@@ -42,7 +42,7 @@ class FindingAlert:
         return finding.cause not in _OWN_ALERTS.get((finding.topic, finding.severity), ())
 
     def expression(self, severity: StatusSeverity) -> str:
-        """Its condition for one severity; a change of the grade does not start it anew."""
+        """Return its condition for one severity; a change of the grade does not start it anew."""
         if self.cause:
             return f"max without (cause, hsm) ({_problems(self.topics[0], (self.cause,))} == {severity.level:d})"
         selector = ""

@@ -115,7 +115,7 @@ def of_probes(facts: Facts) -> Iterator[Problem]:
 
 
 def has_reached_all(facts: Facts, client: str) -> bool:
-    """Whether the last probes of a client connected to every active HSM, and not long ago."""
+    """Return whether the last probes of a client connected to every active HSM, and not long ago."""
     probes = [probe for probe in last_probes(facts) if probe.client == client]
     if not probes or any(probe.verdict is not NetVerdict.REACHABLE for probe in probes):
         return False
@@ -123,19 +123,19 @@ def has_reached_all(facts: Facts, client: str) -> bool:
 
 
 def last_probes(facts: Facts) -> list[PastProbe]:
-    """The last probes that connected not long ago, then those that failed, the worst last."""
+    """Return the last probes that connected not long ago, then those that failed, the worst last."""
     recent = (probe for probe in _current_probes(facts) if facts.at - probe.at <= RECENT)
     return [*(probe for probe in recent if probe.verdict is NetVerdict.REACHABLE), *reversed(failed_probes(facts))]
 
 
 def failed_probes(facts: Facts) -> list[PastProbe]:
-    """The last probes that did not connect, whether or not another problem explains that; worst first."""
+    """Return the last probes that did not connect, whether or not another problem explains that; worst first."""
     failed = (probe for probe in _current_probes(facts) if probe.verdict is not NetVerdict.REACHABLE)
     return sorted(failed, key=lambda probe: StatusSeverity.of(probe.verdict).rank)
 
 
 def _current_probes(facts: Facts) -> Iterator[PastProbe]:
-    """The last probes of the addresses that the active HSMs have now."""
+    """Yield the last probes of the addresses that the active HSMs have now."""
     addresses = {hsm.hsm_id: (hsm.address, hsm.address6) for hsm in facts.cluster.active_hsms}
     for probe in past_probes(facts.observations):
         if probe.address in addresses.get(probe.hsm_id, ()) and not facts.is_host_gone(probe.client, probe.at):
@@ -180,7 +180,7 @@ def of_addresses(facts: Facts) -> Iterator[Problem]:
 
 
 def check_fix(facts: Facts, client: str) -> Fix:
-    """The check of a host with a problem, and of the cluster's other hosts, which may have the same."""
+    """Return the check of a host with a problem, and of the cluster's other hosts, which may have the same."""
     hosts = () if facts.has_hosts_beside(client) else (client,)
     return Fix(command=Command("client check", *hosts, cluster=facts.cluster.cluster_id))
 

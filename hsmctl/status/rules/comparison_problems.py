@@ -44,7 +44,7 @@ _TEST_CONNECTION = Fix(
 
 
 def comparison_problems(report: Report) -> tuple[Problem, ...]:
-    """One problem for each kind of difference, and for each reason why HSMs or tokens could not be read."""
+    """Return one problem for each kind of difference, and for each reason why HSMs or tokens could not be read."""
     names = [reading.replica.name for reading in report.readings]
     rows_by_cell: dict[Cell, list[ComparedKey]] = {}
     for row in (*report.differences, *report.unsettled):
@@ -103,7 +103,7 @@ def _of_unreadable(report: Report) -> Iterator[Problem]:
 
 
 def reason_of(error: HsmctlError) -> str:
-    """Why an HSM or token could not be read, without its name."""
+    """Return why an HSM or token could not be read, without its name."""
     return _ERRNO.sub("", error.why or error.what)
 
 

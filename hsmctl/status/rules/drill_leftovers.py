@@ -27,7 +27,7 @@ def is_being_tested(cluster: Cluster, now: datetime) -> bool:
 
 
 def own_backups(backups: Iterable[Backup], temporary: str, restored: str) -> list[Backup]:
-    """The backups that AWS took of a temporary cluster and that are not deleted; never the one that was restored."""
+    """Return the undeleted backups that AWS took of a temporary cluster; never the one that was restored."""
     deleted = (BackupState.DELETED, BackupState.PENDING_DELETION)
     existing = (backup for backup in backups if backup.state not in deleted)
     return [backup for backup in existing if backup.cluster_id == temporary and backup.backup_id != restored]
@@ -47,7 +47,7 @@ class DrillLeftover:
 
     @property
     def resume(self) -> str:
-        """The command that finishes its drill; empty if that is not open."""
+        """Return the command that finishes its drill; empty if that is not open."""
         if self.operation is None or self.operation.state is not OperationState.OPEN:
             return ""
         return Command("operation resume", self.operation.operation_id, cluster=None)
@@ -56,7 +56,7 @@ class DrillLeftover:
 def leftovers(
     clusters: Sequence[Cluster], backups: Sequence[Backup], operations: Iterable[Operation]
 ) -> tuple[DrillLeftover, ...]:
-    """What drills left in a region: clusters by their tag, and backups of clusters that a drill has deleted."""
+    """Return what drills left in a region: clusters by their tag, and backups of clusters that a drill has deleted."""
     drills = {drill_of(operation): operation for operation in operations if operation.plan.noun == NOUN}
     by_cluster = {
         leftover.cluster_id: leftover
@@ -98,5 +98,5 @@ def _deleted_leftovers(drills: Mapping[str, Operation]) -> Iterator[DrillLeftove
 
 
 def drill_of(operation: Operation) -> str:
-    """The id of the drill that an operation runs or cleans up after; empty for other operations."""
+    """Return the id of the drill that an operation runs or cleans up after; empty for other operations."""
     return next((record.step.inputs.get("drill", "") for record in operation.steps), "")

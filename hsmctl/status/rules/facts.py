@@ -121,7 +121,7 @@ class Facts:
 
     @property
     def observations(self) -> tuple[Observation, ...]:
-        """What is remembered, and the look of `coverage` if that came later or could not be stored."""
+        """Return what is remembered, and the look of `coverage` if that came later or could not be stored."""
         memory = value_or(self.memory, Memory())
         own_look = self.coverage.value.observation if isinstance(self.coverage, Ok) else None
         if own_look and memory.position <= own_look.follows:
@@ -136,12 +136,12 @@ class Facts:
 
     @property
     def open_problems(self) -> tuple[OpenProblem, ...]:
-        """What these observations leave open."""
+        """Return what these observations leave open."""
         return open_problems(self.observations, self.cluster, self.at)
 
     @property
     def last_check(self) -> Observation | None:
-        """The last stored sync check, if it is recent."""
+        """Return the last stored sync check, if it is recent."""
         return value_or(self.memory, Memory()).last_check(self.at)
 
     @property
@@ -163,7 +163,7 @@ class Facts:
 
     @property
     def unchecked_hosts(self) -> tuple[str, ...]:
-        """The client hosts that were not tried for `coverage`, which ends at the first that serves the cluster."""
+        """Return the client hosts not tried for `coverage`, which ends at the first that serves the cluster."""
         if not isinstance(self.coverage, Ok):
             return self.client_hosts
         evidence = self.coverage.value.evidence
@@ -171,17 +171,17 @@ class Facts:
         return tuple(name for name in self.client_hosts if name not in tried_hosts)
 
     def has_hosts_beside(self, client: str) -> bool:
-        """Whether a client is one of several hosts of the cluster."""
+        """Return whether a client is one of several hosts of the cluster."""
         return client in self.client_hosts and len(self.client_hosts) > 1
 
     def is_host_gone(self, client: str, seen_at: datetime) -> bool:
-        """Whether a client is another cluster's, or unknown to the context and nobody has looked at it for a day."""
+        """Return whether a client is another cluster's, or unknown to the context and not looked at for a day."""
         if client in self.clients:
             return False
         return client in self.context_clients or self.at - seen_at > RECENT
 
     def is_unhealthy(self, hsm_id: str) -> bool:
-        """Whether CloudWatch's last value says so."""
+        """Return whether CloudWatch's last value says that the HSM is unhealthy."""
         if not isinstance(self.unhealthy, Ok):
             return False
         series = self.unhealthy.value.get(hsm_id)
@@ -191,6 +191,6 @@ class Facts:
 
     @property
     def last_drill(self) -> PastDrill | None:
-        """The last restore drill that passed or failed; None if none is known."""
+        """Return the last restore drill that passed or failed; None if none is known."""
         drills = value_or(self.drills, ())
         return next(iter(drills), None)

@@ -81,7 +81,7 @@ Series = tuple[Mapping[str, str], float]
 
 
 def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily, ...]:
-    """All metrics, including the age of the data."""
+    """Return all metrics, including the age of the data."""
     regions = collected.places
     metrics = [
         *_collecting(collected, now),
@@ -114,7 +114,7 @@ def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily,
 
 
 def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ...]:
-    """The findings, among which unfinished work has an empty `cluster`, and the commands that end such work."""
+    """Return the findings, among which unfinished work has an empty `cluster`, and the commands that end such work."""
     says = f"A finding about a cluster or an operation: {_SCALE}."
     levels = _family("hsmctl_finding_level", says, _finding_levels(regions))
     says = "An interrupted operation or the remains of a restore test, with the command that ends it; always 1."
@@ -125,7 +125,7 @@ def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ..
 def apart_from(
     metrics: Sequence[MetricFamily], file: str, other_regions: Sequence[Mapping[str, str]]
 ) -> list[MetricFamily]:
-    """The metrics of a file beside others, which have the regions with these labels.
+    """Return the metrics of a file beside others, which have the regions with these labels.
 
     The label `file` is added to the series about collecting, and to those of a region that another file has too.
     """
@@ -163,7 +163,7 @@ def _family(name: str, says: str, samples: Iterable[Series]) -> MetricFamily:
 
 
 def _clusters(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], ClusterStatus]]:
-    """Each cluster with its labels."""
+    """Yield each cluster with its labels."""
     for region in regions:
         for status in region.statuses:
             cluster = status.cluster
@@ -171,7 +171,7 @@ def _clusters(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str]
 
 
 def _findings(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], Problem]]:
-    """Each finding with the labels of its cluster."""
+    """Yield each finding with the labels of its cluster."""
     for labels, status in _clusters(regions):
         for finding in status.findings:
             yield labels, finding
@@ -266,7 +266,7 @@ def _link_families(regions: Iterable[RegionMetrics]) -> Iterator[MetricFamily]:
 
 
 def _links(regions: Iterable[RegionMetrics]) -> Iterator[tuple[dict[str, str], Link]]:
-    """Each link of each client, with its labels."""
+    """Yield each link of each client, with its labels."""
     for labels, status in _clusters(regions):
         if status.facts is None or not isinstance(status.facts.reach, Ok):
             continue

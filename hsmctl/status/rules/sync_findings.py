@@ -45,7 +45,7 @@ _TOPICS = {Topic.USERS: StatusTopic.USERS, Topic.POLICIES: StatusTopic.USERS, To
 
 
 def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport) -> Iterator[Problem]:
-    """Findings from the cluster's own evidence, except counts that the stored problems explain."""
+    """Yield the findings from the cluster's own evidence, except counts that the stored problems explain."""
     evidence = report.evidence
     partly_read = {
         problem.finding.name
@@ -149,7 +149,7 @@ def _cause_of(finding: CoverageFinding) -> Cause:
 
 
 def _of_equal_counts(cluster: Cluster, report: CoverageReport) -> Iterator[Problem]:
-    """Equal counts support only the grade inferred."""
+    """Report that the counts are equal, which supports only the grade inferred."""
     evidence = report.evidence
     if not evidence.active or evidence.failures:
         return
@@ -164,7 +164,7 @@ def _of_equal_counts(cluster: Cluster, report: CoverageReport) -> Iterator[Probl
 
 
 def _of_changing_counts(report: CoverageReport) -> Iterator[Problem]:
-    """Key counts that never agree exactly, and what they cannot show."""
+    """Report key counts that never agree exactly, and what they cannot show."""
     if any(finding.name == KEY_METRIC for finding in report.findings):
         return
     keys = max(report.evidence.counts[KEY_METRIC].values())
@@ -173,7 +173,7 @@ def _of_changing_counts(report: CoverageReport) -> Iterator[Problem]:
 
 
 def _common_count(evidence: ClusterEvidence, metric: str) -> int | None:
-    """The count that every active HSM reports; None if one is missing or differs."""
+    """Return the count that every active HSM reports; None if one is missing or differs."""
     counts = evidence.counts.get(metric, {})
     numbers = set(counts.values())
     if len(numbers) == 1 and set(evidence.active) <= set(counts):
@@ -232,7 +232,7 @@ def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]
 
 
 def _is_about_check(problem: OpenProblem) -> bool:
-    """Whether it is what a check could not see, or the verdict of a check that stored no evidence."""
+    """Return whether it is what a check could not see, or the verdict of a check that stored no evidence."""
     topic = problem.finding.subject.topic
     if topic is Topic.KEYS:
         return bool(problem.found_in.verdict) and problem.finding.key is None
@@ -240,7 +240,7 @@ def _is_about_check(problem: OpenProblem) -> bool:
 
 
 def _has_own_problem(gap: CoverageFinding, facts: Facts, troubled_clients: set[str]) -> bool:
-    """Whether what a check could not see is listed as a problem of its own now."""
+    """Return whether what a check could not see is listed as a problem of its own now."""
     if gap.kind is EvidenceKind.HSM:
         return facts.is_unhealthy(gap.name)
     if gap.kind is EvidenceKind.CONNECTION and gap.name in troubled_clients:
@@ -297,7 +297,7 @@ def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> It
 
 
 def _are_equal_after(report: CoverageReport, at: datetime) -> bool:
-    """Whether counts from after this time agree, and would show a single key."""
+    """Return whether counts from after this time agree, and would show a single key."""
     is_later = all(counts.at and counts.at > at for counts in report.hsms)
     return is_later and report.smallest_gap == 1 and _common_count(report.evidence, KEY_METRIC) is not None
 

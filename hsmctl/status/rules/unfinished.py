@@ -42,7 +42,7 @@ class UnfinishedWork:
 
     @property
     def state(self) -> WorkState:
-        """Why it is unfinished."""
+        """Return why it is unfinished."""
         return _STATES.get(self.problem.cause, WorkState.UNKNOWN)
 
 
@@ -89,13 +89,13 @@ def of_unread_work(about: str, error: HsmctlError) -> UnfinishedWork:
 
 
 def named_by(statuses: Iterable[ClusterStatus]) -> set[str]:
-    """The operations that the problems of these clusters name."""
+    """Return the operations that the problems of these clusters name."""
     problems = (problem for status in statuses for problem in status.problems)
     return {problem.about for problem in problems if problem.topic is StatusTopic.OPERATION}
 
 
 def beside(statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]) -> Iterator[UnfinishedWork]:
-    """The work that no problem of these clusters names, and old temporary clusters of drills of other machines."""
+    """Return the work that no problem of these clusters names, and old clusters of other machines' drills."""
     listed_ids = named_by(statuses)
     yield from (work for work in all_work if work.problem.about not in listed_ids)
     own_drills = {work.drill for work in all_work}
@@ -107,7 +107,7 @@ def beside(statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]
 
 
 def work_problems(statuses: Sequence[ClusterStatus], all_work: Sequence[UnfinishedWork]) -> tuple[Problem, ...]:
-    """The problems of all unfinished work, including that which the status of a cluster names too."""
+    """Return the problems of all unfinished work, including that which the status of a cluster names too."""
     return ranked(work.problem for work in (*all_work, *beside(statuses, all_work)))
 
 
@@ -118,7 +118,7 @@ def _outlived_its_drill(cluster: Cluster, now: datetime) -> bool:
 
 
 def once_each(all_work: Iterable[UnfinishedWork], listed_ids: set[str]) -> tuple[UnfinishedWork, ...]:
-    """The work that is not in `seen`, to which it is added: all regions show the operations on tokens and hosts."""
+    """Return the work not yet in `seen`, and add it: all regions show the operations on tokens and hosts."""
     new_work = tuple(
         work for work in all_work if work.state is WorkState.UNKNOWN or work.problem.about not in listed_ids
     )
@@ -127,7 +127,7 @@ def once_each(all_work: Iterable[UnfinishedWork], listed_ids: set[str]) -> tuple
 
 
 def hsm_cost(price: Decimal | None) -> str:
-    """What one HSM costs."""
+    """Return what one HSM costs."""
     if price is None:
         return "billed by the hour"
     return f"{price:.2f} USD per hour"

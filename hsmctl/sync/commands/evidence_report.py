@@ -112,7 +112,7 @@ class Coverage:
 
 
 def coverage_document(result: EvidenceResult, aws_requests: int) -> Coverage:
-    """The document of a cluster's evidence."""
+    """Return the document of a cluster's evidence."""
     report = result.report
     evidence = report.evidence
     skipped_hosts = evidence.skipped_hosts if evidence.host else ()
@@ -201,14 +201,14 @@ def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
 
 
 def count_cell(count: int | None) -> str:
-    """A number in a table; a dash if it is unknown."""
+    """Return a number in a table; a dash if it is unknown."""
     if count is None:
         return "–"
     return f"{count:,}"
 
 
 def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
-    """The findings; unless the page is wide, the keys that the same HSMs lack are one problem."""
+    """Yield the findings; unless the page is wide, the keys that the same HSMs lack are one problem."""
     rows_by_cause: dict[Hashable, list[EvidenceRow]] = {}
     for row in coverage.findings:
         cause: Hashable = row
@@ -247,7 +247,7 @@ def _one_line(row: EvidenceRow) -> str:
 
 
 def coverage_check(coverage: Coverage) -> Check:
-    """The result for a monitoring system."""
+    """Return the result for a monitoring system."""
     first_findings = "; ".join(map(_one_line, coverage.findings[:5]))
     severities = {"drift": Level.CRITICAL, "attributes": Level.WARNING, "unseen": Level.UNKNOWN, "note": Level.OK}
     cases = [

@@ -106,7 +106,7 @@ def report_history(session: Session, scope: str | None, since: str) -> int:
 
 
 def _checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck, ...]:
-    """The checks of a scope since a time.
+    """Return the checks of a scope since a time.
 
     Raises:
         Conflict: there are checks, but none of this scope.
@@ -215,7 +215,7 @@ def _spark_table(rows: Sequence[SparkRow], page: Page) -> list[str]:
 
 
 def _duration_text(seconds: float) -> str:
-    """A length of time in its largest unit, such as `5 min`."""
+    """Format a length of time in its largest unit, such as `5 min`."""
     for unit_seconds, unit in ((86400, "d"), (3600, "h"), (60, "min")):
         if seconds >= unit_seconds:
             return f"{seconds / unit_seconds:.0f} {unit}"

@@ -164,12 +164,12 @@ class SyncReport:
 
     @property
     def warnings(self) -> tuple[str, ...]:
-        """Facts that the verdict does not cover."""
+        """Return the facts that the verdict does not cover."""
         return (*_hidden_warning(self.scope), *map(_remark, self.remarks))
 
 
 def document(result: ComparisonResult, aws_requests: int) -> SyncReport:
-    """The document of a comparison."""
+    """Return the document of a comparison."""
     report = result.report
     names = [reading.replica.name for reading in report.readings]
     baseline = _baseline(result.baseline) if result.baseline else None
@@ -235,7 +235,7 @@ def _name_with_class(name: Identity) -> str:
 
 
 def _hidden_warning(scope: VisibleScope) -> tuple[str, ...]:
-    """A warning about objects that the user cannot see."""
+    """Return a warning about objects that the user cannot see."""
     if scope.total is None or scope.total <= scope.visible:
         return ()
     return (
@@ -244,7 +244,7 @@ def _hidden_warning(scope: VisibleScope) -> tuple[str, ...]:
 
 
 def _remark(row: RemarkRow) -> str:
-    """A remark in one line, with the names of its first keys."""
+    """Return a remark in one line, with the names of its first keys."""
     if not row.keys:
         return row.says
     names = ", ".join(row.keys[:_MOST_NAMED])
@@ -254,7 +254,7 @@ def _remark(row: RemarkRow) -> str:
 
 
 def replica_row(reading: Reading) -> ReplicaRow:
-    """The row of one replica."""
+    """Return the row of one replica."""
     replica = reading.replica
     outcome = reading.outcome
     keys = None
@@ -295,7 +295,7 @@ def _unproven(row: ComparedKey) -> UnprovenRow:
 
 
 def progress(reading: Reading) -> str:
-    """The result of reading one replica, printed while the check runs."""
+    """Return the result of reading one replica, printed while the check runs."""
     row = replica_row(reading)
     return f"{_replica_mark(row).glyph} {row.name} {row.error or counted(row.keys or 0, 'key')}"
 
@@ -338,7 +338,7 @@ def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
 
 
 def _scope(report: SyncReport) -> str:
-    """How much the check could see, in words."""
+    """Return how much the check could see, in words."""
     scope = report.scope
     if scope.visible == scope.total:
         objects = f"all {counted(scope.visible, 'object')}"
@@ -352,7 +352,7 @@ def _scope(report: SyncReport) -> str:
 
 
 def _cost(report: SyncReport) -> str:
-    """How many logins, key uses and AWS requests the check made."""
+    """Return how many logins, key uses and AWS requests the check made."""
     parts = [f"{counted(report.reads, 'login')} (at most {report.reads_limit:,})"]
     if report.uses:
         parts.append(f"{counted(report.uses, 'key')} used")
@@ -364,7 +364,7 @@ def _replica_table(report: SyncReport, page: Page) -> list[str]:
     wrong_keys = {row.name: _wrong_keys(report, row.name) for row in report.replicas}
 
     def mark(row: ReplicaRow) -> Mark:
-        """The sign of its worst key."""
+        """Return the sign of its worst key."""
         return next((cell.mark for cell in wrong_keys[row.name]), _replica_mark(row))
 
     def details(row: ReplicaRow) -> str:
@@ -383,7 +383,7 @@ def _replica_table(report: SyncReport, page: Page) -> list[str]:
 
 
 def _wrong_keys(report: SyncReport, replica: str) -> dict[Cell, int]:
-    """How many keys are wrong on one replica in each way, worst first."""
+    """Return how many keys are wrong on one replica in each way, worst first."""
     counts = Counter(row.cells[replica] for row in (*report.differences, *report.unsettled))
     return {cell: counts[cell] for cell in _WRONG_KEY_WORDS if counts[cell]}
 
@@ -416,7 +416,7 @@ def _scarce_table(scarce: Sequence[ScarceRow], page: Page) -> list[str]:
 
 
 def _baseline_lines(baseline: BaselineRow) -> Iterator[str]:
-    """The changes since a baseline."""
+    """Yield the changes since a baseline."""
     counts = f"{len(baseline.gone):,} missing, {len(baseline.changed):,} changed, {baseline.new:,} new"
     if baseline.not_compared:
         counts += f", {baseline.not_compared:,} compared by name only"
@@ -442,7 +442,7 @@ def _name(row: DifferenceRow | UnprovenRow | ScarceRow) -> str:
 
 
 def _differences_in_words(row: DifferenceRow) -> Iterator[str]:
-    """The differences and their replicas, worst first: `missing on hsm-a, hsm-b`."""
+    """Yield the differences and their replicas, worst first: `missing on hsm-a, hsm-b`."""
     wrong = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES, Cell.CHANGING, Cell.HEALING, Cell.UNREADABLE)
     for cell in wrong:
         names = [name for name, state in row.cells.items() if state == cell]
@@ -469,7 +469,7 @@ def comparison_check(report: SyncReport) -> Check:
 
 
 def _level(report: SyncReport) -> Level:
-    """The level of the verdict, or that of the exit code if a requirement was not met."""
+    """Return the level of the verdict, or that of the exit code if a requirement was not met."""
     verdict_level = SyncVerdict(report.verdict).level
     exit_level = {ExitCode.NO: Level.CRITICAL, ExitCode.PARTIAL: Level.WARNING}.get(ExitCode(report.exit), Level.OK)
     baseline_broken = report.baseline is not None and bool(report.baseline.gone or report.baseline.changed)
@@ -481,7 +481,7 @@ def _level(report: SyncReport) -> Level:
 
 
 def _cases(report: SyncReport) -> Iterator[Case]:
-    """One case for each replica, for each key that differs, and for each finding about a cluster."""
+    """Yield one case for each replica, for each key that differs, and for each finding about a cluster."""
     for replica in report.replicas:
         level = Level.UNKNOWN if replica.keys is None else Level.OK
         yield Case(labels={"replica": replica.name}, level=level, says=replica.error or "")

@@ -26,7 +26,7 @@ class KeyCount:
 
 
 def keeps_changing(series: Iterable[Sequence[Sample]]) -> bool:
-    """Whether the count of an HSM has changed more than once in its last 15 minutes."""
+    """Return whether the count of an HSM has changed more than once in its last 15 minutes."""
     for samples in series:
         values = [sample.value for sample in samples if samples[-1].at - sample.at <= SETTLED]
         changes = sum(earlier != later for earlier, later in pairwise(values))

@@ -92,7 +92,7 @@ class RemovalRisks:
 
 
 def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
-    """The problems of keys and users that only some HSMs hold, or hold in that form.
+    """Return the problems of keys and users that only some HSMs hold, or hold in that form.
 
     What a client host finds on all HSMs that it reaches is left out, if those are more than are `leaving`.
     """
@@ -112,7 +112,7 @@ def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, le
 
 
 def without_outdated_holders(problems: Sequence[OpenProblem], looks: Sequence[Observation]) -> list[OpenProblem]:
-    """Counts can be older than a check that found all users in order; they then show where a user was before that."""
+    """Drop a user's holders if the counts that name them may be older than a check that found all users in order."""
     passed_times = [look.at for look in looks if look.passed and Subject(Topic.USERS) in look.scope.subjects]
     current_problems = []
     for problem in problems:
@@ -125,7 +125,7 @@ def without_outdated_holders(problems: Sequence[OpenProblem], looks: Sequence[Ob
 
 
 def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: ClusterEvidence, now: datetime) -> bool:
-    """Whether nothing of the last day shows that a healthy HSM which remains has this uneven key or user."""
+    """Return whether nothing of the last day shows that a healthy HSM which remains has this uneven key or user."""
     if now - problem.found_in.at > RECENT:
         return True
     holders = {*problem.finding.holders}
@@ -147,7 +147,7 @@ def is_at_risk(problem: OpenProblem, leaving: Collection[str], evidence: Cluster
 def user_remains(
     name: str, users: Mapping[str, Sequence[HsmUser]], leaving: Collection[str], evidence: ClusterEvidence
 ) -> bool:
-    """Whether the listings of single HSMs show an uneven user, in each of its roles, on an HSM that remains."""
+    """Return whether the listings of single HSMs show an uneven user, in each of its roles, on an HSM that remains."""
     roles = {hsm_id: user.role for hsm_id, listed in users.items() for user in listed if user.name == name}
     all_roles = {*roles.values()}
     if not roles or (len(roles) == len(users) and len(all_roles) == 1 and not evidence.degraded):
@@ -187,7 +187,7 @@ def copies_at_risk(
 
 
 def _is_new_and_gone(finding: Finding, evidence: ClusterEvidence) -> bool:
-    """Whether a key that was being copied is absent from a whole listing of its owner on only some HSMs."""
+    """Return whether a key that was being copied is absent from a whole listing of its owner on only some HSMs."""
     if not (finding.is_new and finding.key) or evidence.reaches_all or evidence.keys is None:
         return False
     if finding.subject not in map(keys_of, evidence.as_users) or (evidence.total or 0) > len(evidence.keys):
@@ -198,7 +198,7 @@ def _is_new_and_gone(finding: Finding, evidence: ClusterEvidence) -> bool:
 def unlisted_copies(
     problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: Collection[str], now: datetime
 ) -> Iterator[CopyAtRisk]:
-    """The keys that an HSM must hold alone, because it lacks listed keys and its count is not behind by as many."""
+    """Return the keys that an HSM must hold alone: it lacks listed keys, and its count is not behind by as many."""
     series = evidence.series.get(KEY_METRIC, {})
     last_counts = latest(recent(series, now))
     listed_keys = sum(key.token for key in evidence.keys or ())
@@ -229,7 +229,7 @@ def _lacking_keys(
     *,
     with_new_keys: bool,
 ) -> Counter[str]:
-    """By HSM, how many listed keys it lacks. The counts of a busy cluster may not include its new keys yet."""
+    """Count the listed keys that each HSM lacks. The counts of a busy cluster may not include new keys yet."""
     even_keys = _even_keys(evidence)
     lacking: Counter[str] = Counter()
     for problem in problems:
@@ -248,7 +248,7 @@ def _even_keys(evidence: ClusterEvidence) -> KeyIndex:
 
 
 def why_incomplete(report: CoverageReport) -> str:
-    """What kept a check from seeing the keys of every HSM; else empty."""
+    """Return what kept a check from seeing the keys of every HSM; else empty."""
     evidence = report.evidence
     if evidence.keys is None:
         return (
@@ -325,7 +325,7 @@ def _with_unlisted(why: str, risks: RemovalRisks) -> str:
 
 
 def with_earlier_waiver(repeated: Precondition, planned: Precondition) -> Precondition:
-    """The repeated check, waived if the operator's reason was given for what it finds now."""
+    """Return the repeated check, waived if the operator's reason was given for what it finds now."""
     if repeated.met:
         return repeated
     accepted_keys = {*LastCopyInputs.of(planned.inputs).keys}

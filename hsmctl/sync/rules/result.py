@@ -76,7 +76,7 @@ def evidence_result(
 
 
 def comparison_result(report: Report, vanished: Sequence[CoverageFinding] = ()) -> ComparisonResult:
-    """The result of a comparison. HSMs that agree do not pass if all of them lack something that was reported."""
+    """Return the result of a comparison. HSMs that agree do not pass if all lack something that was reported."""
     result = ComparisonResult(
         report=report, verdict=report.verdict, says=report.words, exit_code=report.exit_code, vanished=tuple(vanished)
     )
@@ -88,7 +88,7 @@ def comparison_result(report: Report, vanished: Sequence[CoverageFinding] = ()) 
 
 
 def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUsers]) -> ComparisonResult:
-    """The result under --require-keys; `required` has each cluster whose listing must be whole."""
+    """Return the result under --require-keys; `required` has each cluster whose listing must be whole."""
     report = result.report
     code = result.exit_code if result.vanished else comparison_exit(report)
     findings = (listing_gap(report.key_scopes.get(cluster_id), users) for cluster_id, users in required.items())
@@ -99,7 +99,7 @@ def with_listed_keys(result: ComparisonResult, required: Mapping[str, RequiredUs
 
 
 def with_requirements(result: ComparisonResult, requirements: Requirements) -> ComparisonResult:
-    """The result with the other requirements; those that were not met come first in its sentence."""
+    """Return the result with the other requirements; those that were not met come first in its sentence."""
     report = result.report
     # A key that seems to be missing may be among what could not be read.
     missing_code = ExitCode.PARTIAL if report.unreadable or report.unread_keys != report.user_failures else ExitCode.NO
@@ -142,7 +142,7 @@ def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_code: E
 
 
 def _add_failure(result: ComparisonResult, sentences: Sequence[str], code: ExitCode) -> ComparisonResult:
-    """The result after the sentences about a requirement, with this exit code unless its own is worse."""
+    """Return the result after the sentences about a requirement, with this exit code unless its own is worse."""
     if result.exit_code not in (ExitCode.OK, ExitCode.PARTIAL):
         code = result.exit_code
     return replace(result, says=". ".join([*sentences, result.says]), exit_code=code)
@@ -151,7 +151,7 @@ def _add_failure(result: ComparisonResult, sentences: Sequence[str], code: ExitC
 def with_clusters(
     result: ComparisonResult, clusters: Sequence[EvidenceResult], error: HsmctlError | None
 ) -> ComparisonResult:
-    """A comparison of tokens with the evidence of their clusters; the worst of them decides."""
+    """Return a comparison of tokens with the evidence of their clusters; the worst of them decides."""
     reports = [cluster.report for cluster in clusters]
     sentences = [f"{report.evidence.cluster_id}: {report.headline}" for report in reports if report.problems]
     verdicts = {report.verdict for report in reports}

@@ -56,7 +56,7 @@ class EarlierActions:
 
 
 def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[Operation]) -> dict[str, EarlierActions]:
-    """What was done, by cluster id, according to the journal's records and the operations in them."""
+    """Return what was done, by cluster id, according to the journal's records and the operations in them."""
     holds = {record.get("cluster", ""): record for record in records if record["kind"] == HOLD_SET}
     purchases: dict[str, list[Purchase]] = {}
     for operation in operations:
@@ -104,67 +104,67 @@ class Situation:
 
     @cached_property
     def problems(self) -> tuple[OpenProblem, ...]:
-        """What the observations leave open."""
+        """Return what the observations leave open."""
         return open_problems(self.observations, self.cluster, self.now)
 
     @property
     def failed_hsms(self) -> list[Hsm]:
-        """The degraded and unhealthy HSMs."""
+        """Return the degraded and unhealthy HSMs."""
         return [hsm for hsm in self.cluster.hsms if hsm.state is HsmState.DEGRADED or hsm.hsm_id in self.unhealthy]
 
     @property
     def new_hsm_ids(self) -> set[str]:
-        """The HSMs that hsmctl ordered so recently that they need not have metrics yet."""
+        """Return the HSMs that hsmctl ordered so recently that they need not have metrics yet."""
         return {purchase.hsm_id for purchase in self.actions.purchases if self.now - purchase.began <= FIRST_METRICS}
 
     @property
     def last_check(self) -> Observation | None:
-        """The newest sync check, if it is recent."""
+        """Return the newest sync check, if it is recent."""
         return next((look for look in reversed(self.observations) if look.verdict and self._is_recent(look)), None)
 
     @property
     def reading_failure(self) -> str:
-        """Why the last recent attempt to read each HSM failed; empty if it did not."""
+        """Return why the last recent attempt to read each HSM failed; empty if it did not."""
         for look in filter(self._is_recent, reversed(self.observations)):
             if look.scope.method is Method.READING or READING_FAILED in look.details:
                 return str(look.details.get(READING_FAILED, ""))
         return ""
 
     def was_read_since(self, moment: datetime) -> bool:
-        """Whether each of the present HSMs was read by itself, recently and after this time."""
+        """Return whether each of the present HSMs was read by itself, recently and after this time."""
         hsm_ids = {hsm.hsm_id for hsm in self.cluster.active_hsms}
         readings = (look for look in self.observations if look.scope.method is Method.READING and look.at >= moment)
         return any(self._is_recent(look) and hsm_ids <= {*look.scope.hsms} for look in readings)
 
     def were_checked(self, hsms: Sequence[Hsm]) -> bool:
-        """Whether a recent sync check has covered all of these HSMs."""
+        """Return whether a recent sync check has covered all of these HSMs."""
         hsm_ids = {hsm.hsm_id for hsm in hsms}
         checks = (look for look in self.observations if look.verdict and self._is_recent(look))
         return any(hsm_ids <= {*look.scope.hsms} for look in checks)
 
     def remaining(self, leaving: Collection[str]) -> list[Hsm]:
-        """The other HSMs that work."""
+        """Return the other HSMs that work."""
         return [hsm for hsm in self.cluster.active_hsms if hsm.hsm_id not in (*leaving, *self.unhealthy)]
 
     def has_spare(self, leaving: Collection[str]) -> bool:
-        """Whether two other HSMs work, and the AZs of these have as many of them as any."""
+        """Return whether two other HSMs work, and the AZs of these have as many of them as any."""
         counts = Counter(hsm.zone for hsm in self.remaining(leaving))
         zones = [hsm.zone for hsm in self.cluster.hsms if hsm.hsm_id in leaving]
         return counts.total() >= 2 and all(counts[zone] == max(counts.values()) for zone in zones)
 
     def is_shown_on(self, problem: OpenProblem, hsms: Sequence[Hsm], leaving: Collection[str]) -> bool:
-        """Whether the key of a problem is on one of these HSMs, by the rule that guards a removal."""
+        """Return whether the key of a problem is on one of these HSMs, by the rule that guards a removal."""
         return not is_at_risk(problem, leaving, self._evidence(hsms), self.now)
 
     def copies_at_risk(self, leaving: Collection[str]) -> list[OpenProblem]:
-        """The keys and users that are not shown to be on another HSM. New keys get their time in the removal."""
+        """Return the keys and users that are not shown to be on another HSM. New keys get their time in the removal."""
         remaining = self.remaining(leaving)
         uneven = uneven_copies(self.problems, self._evidence(remaining), len(leaving))
         overdue = (problem for problem in uneven if not problem.finding.is_new)
         return [problem for problem in overdue if not self.is_shown_on(problem, remaining, leaving)]
 
     def counts_most_keys(self, leaving: Collection[str]) -> bool:
-        """Whether one of these HSMs last had more keys than all others."""
+        """Return whether one of these HSMs last had more keys than all others."""
         removal = Removal(hsm_ids=frozenset(leaving), keep={})
         return most_keys_remain(self.cluster, removal, Ok(self.key_counts), self.now).waiver == LAST_COPY_WAIVER
 

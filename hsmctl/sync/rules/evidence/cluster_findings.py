@@ -43,7 +43,7 @@ _UNREAD = {
 
 
 def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Iterator[CoverageFinding]:
-    """One finding for each cause, in the order of the checks. Counts that a key or user explains are its evidence."""
+    """Return one finding for each cause, in the checks' order. Counts that a key or user explains are its evidence."""
     locator = KeyLocator(evidence, key_counts)
     yield from _connections(evidence)
     yield from _logins(evidence)
@@ -61,7 +61,7 @@ def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Ite
 
 
 def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """Crypto users who could not log in, unless the finding about the user says why."""
+    """Report the crypto users who could not log in, unless the finding about the user says why."""
     troubled = {user.name for user in evidence.users or () if user.troubles}
     level = EvidenceLevel.LOGIN
     cluster = evidence.cluster_id
@@ -99,7 +99,7 @@ def _logins(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 
 
 def _connection_repair(evidence: ClusterEvidence) -> str:
-    """The command for a client host that misses healthy HSMs; empty if it does not."""
+    """Return the command for a client host that misses healthy HSMs; empty if it does not."""
     if evidence.connected is None or evidence.connected >= evidence.members - len(evidence.unhealthy):
         return ""
     if evidence.configured is not None and address_problems(evidence.host, evidence.hsms, evidence.configured):
@@ -150,7 +150,7 @@ def _connections(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 
 
 def _sick_hsms(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """HSMs that AWS reports as unhealthy or DEGRADED. No client is the cause of what they do not answer."""
+    """Report the HSMs that AWS calls unhealthy or DEGRADED. No client is the cause of what they do not answer."""
     kind = EvidenceKind.HSM
     level = EvidenceLevel.CONTROL
     for hsm_id in evidence.unhealthy:
@@ -161,7 +161,7 @@ def _sick_hsms(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 
 
 def _silent_counts(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """HSMs without a count, unless a client host that is connected to all HSMs reports what the count would show."""
+    """Report HSMs without a count, unless a host that is connected to all HSMs reports what it would show."""
     reported = {KEY_METRIC: evidence.keys is not None, USER_METRIC: evidence.users is not None}
     for metric in evidence.counts:
         silent = _silent_hsms(evidence, metric)
@@ -182,7 +182,7 @@ def _not_published(hsm_ids: Sequence[str]) -> str:
 
 
 def explain_new_hsms(finding: CoverageFinding, evidence: ClusterEvidence, new_ids: set[str]) -> CoverageFinding:
-    """The finding with its reason, if only HSMs that have just joined lack a count. They remain unseen."""
+    """Return the finding with its reason, if only HSMs that have just joined lack a count. They remain unseen."""
     silent_ids = _silent_hsms(evidence, finding.name)
     if finding.says != _not_published(silent_ids) or not new_ids.issuperset(silent_ids):
         return finding
@@ -191,7 +191,7 @@ def explain_new_hsms(finding: CoverageFinding, evidence: ClusterEvidence, new_id
 
 
 def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumValues) -> Iterator[CoverageFinding]:
-    """Quorum values that differ between HSMs, and fewer approvers than the largest value plus one."""
+    """Report quorum values that differ between HSMs, and fewer approvers than the largest value plus one."""
     kind = EvidenceKind.QUORUM
     level = EvidenceLevel.HOST
     for service in disputed(values):
@@ -227,7 +227,7 @@ def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumV
 
 
 def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
-    """MTLS enforcement that differs between HSMs, and trust anchors that an HSM lacks."""
+    """Report mTLS enforcement that differs between HSMs, and trust anchors that an HSM lacks."""
     kind = EvidenceKind.ANCHOR
     enforcement = evidence.enforcement
     if enforcement not in ("", *MtlsEnforcement):
@@ -251,5 +251,5 @@ def _mtls(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
 
 
 def _severity(coverage: str) -> EvidenceSeverity:
-    """The severity of a coverage that is not full."""
+    """Return the severity of a coverage that is not full."""
     return EvidenceSeverity.UNSEEN if coverage == UNKNOWN else EvidenceSeverity.DRIFT

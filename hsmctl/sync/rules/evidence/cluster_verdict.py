@@ -78,24 +78,24 @@ class CoverageReport:
 
     @property
     def smallest_gap(self) -> int:
-        """The fewest keys whose loss the counts would show."""
+        """Return the fewest keys whose loss the counts would show."""
         return self.key_trend.smallest
 
     @property
     def gap_limit(self) -> str:
-        """What counts that change quickly cannot show, as a sentence; empty if they would show a single key."""
+        """Return what counts that change quickly cannot show, as a sentence; empty if they would show a single key."""
         if self.smallest_gap == 1:
             return ""
         return f"The counts change so quickly that they can miss a gap of fewer than {self.smallest_gap:,} keys."
 
     @property
     def exit_code(self) -> ExitCode:
-        """The verdict as an exit code."""
+        """Return the verdict as an exit code."""
         return self.verdict.exit_code
 
     @property
     def problems(self) -> tuple[CoverageFinding, ...]:
-        """The findings that decide the verdict, worst first."""
+        """Return the findings that decide the verdict, worst first."""
         return tuple(
             finding
             for finding in self.findings
@@ -124,7 +124,7 @@ class CoverageReport:
 
     @property
     def summary(self) -> str:
-        """The headline, after the verdict if there are problems, else before the keys that it leaves out."""
+        """Return the headline, after the verdict if there are problems, else before the keys that it leaves out."""
         if self.problems:
             return f"{self.verdict}: {self.headline}"
         if others := self._other_keys:
@@ -133,7 +133,7 @@ class CoverageReport:
 
     @property
     def checked(self) -> str:
-        """What was checked and what was not, in sentences."""
+        """Return what was checked and what was not, in sentences."""
         scope = self.evidence.key_scope
         if scope is None:
             return self.not_checked
@@ -141,7 +141,7 @@ class CoverageReport:
 
     @property
     def not_checked(self) -> str:
-        """What was not checked, as a sentence; empty if nothing was left out."""
+        """Return what was not checked, as a sentence; empty if nothing was left out."""
         evidence = self.evidence
         if evidence.keys is None:
             what = "Keys" if evidence.users is not None else "Keys, users and policies"
@@ -168,12 +168,12 @@ class CoverageReport:
 
     @property
     def compared(self) -> tuple[ComparedItem, ...]:
-        """What agrees and what was not seen; the findings are the rest."""
+        """Return what agrees and what was not seen; the findings are the rest."""
         return tuple(_compared_items(self.evidence, self.problems))
 
     @property
     def hsms(self) -> tuple[HsmCounts, ...]:
-        """The counts of each ACTIVE HSM."""
+        """Return the counts of each ACTIVE HSM."""
         evidence = self.evidence
         keys = evidence.counts.get(KEY_METRIC, {})
         free_slots = evidence.counts.get(USER_METRIC, {})
@@ -224,7 +224,7 @@ def _compared_items(evidence: ClusterEvidence, problems: Sequence[CoverageFindin
 
 
 def judge(evidence: ClusterEvidence, vanished: Sequence[CoverageFinding] = ()) -> CoverageReport:
-    """The findings and the verdict that the evidence leads to, with reported keys and users that are gone."""
+    """Return the findings and the verdict that the evidence leads to, with reported keys and users that are gone."""
     order = list(EvidenceSeverity)
     key_counts = CountHistory(evidence, KEY_METRIC)
     findings = (*vanished, *cluster_findings(evidence, key_counts))
@@ -283,7 +283,7 @@ def _count_surplus(surplus: int) -> str:
 
 
 def _verdict(evidence: ClusterEvidence, findings: Sequence[CoverageFinding]) -> SyncVerdict:
-    """The verdict word. A known error counts more than missing evidence."""
+    """Return the verdict word. A known error counts more than missing evidence."""
     severities = {finding.severity for finding in findings}
     if EvidenceSeverity.DRIFT in severities:
         return SyncVerdict.NOT_IN_SYNC

@@ -44,7 +44,7 @@ class StoredKeyDigests:
     """The other keys, with the time after which they were made, if it is known."""
 
     def to_details(self) -> object:
-        """The JSON values that are stored."""
+        """Return the JSON values that are stored."""
         return encoded(
             {
                 "at": self.at,
@@ -107,7 +107,7 @@ def listing_details(evidence: ClusterEvidence, began: datetime, now: datetime) -
 
 
 def listed_at(evidence: ClusterEvidence, memory: Memory) -> tuple[datetime, ...]:
-    """When earlier checks listed exactly these missing keys, with no other result in between."""
+    """Return when earlier checks listed exactly these missing keys, with no other result in between."""
     match _last_details(memory, _LISTING, evidence):
         case {"keys": digest, "times": [*times]} if digest == _missing_digest(evidence):
             return tuple(map(datetime.fromisoformat, times))
@@ -171,5 +171,5 @@ def _by_listing(key: ReportedKey, evidence: ClusterEvidence, earlier: StoredKeyD
 
 
 def _digest(key: ReportedKey) -> str:
-    """References are used again, so the check value is part of it."""
+    """Identify a key by a digest. References are used again, so the check value is part of it."""
     return hashlib.sha256(f"{key.reference} {key.check_value}".encode(errors="replace")).hexdigest()[:12]

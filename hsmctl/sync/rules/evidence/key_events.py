@@ -32,7 +32,7 @@ class LoggedKey:
 
     @property
     def created_at(self) -> datetime | None:
-        """When the key was made, if that is in the logs."""
+        """Return when the key was made, if that is in the logs."""
         if self.created is None:
             return None
         _, entry = self.created
@@ -42,7 +42,7 @@ class LoggedKey:
 def logged_keys(
     keys: Sequence[ReportedKey], logs: Mapping[str, Sequence[AuditEntry]], made_after: Mapping[str, datetime]
 ) -> Mapping[str, LoggedKey]:
-    """By reference. Entries from before the time in `made_after` are about an earlier key with that reference."""
+    """Return each key's log by reference. Entries before `made_after` are about an earlier key with that reference."""
     events_by_handle = _events(logs)
     logged = {}
     for key in keys:
@@ -71,7 +71,7 @@ def has_unlisted_key(logs: Mapping[str, Sequence[AuditEntry]], keys: Sequence[Re
 
 
 def handle_of(key: ReportedKey) -> int:
-    """The number by which audit logs name a key; 0 if its reference is not one."""
+    """Return the number by which audit logs name a key; 0 if its reference is not one."""
     try:
         return int(key.reference, 16)
     except ValueError:
@@ -79,7 +79,7 @@ def handle_of(key: ReportedKey) -> int:
 
 
 def _events(logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[int, _Events]:
-    """The creations, copies and deletions, by handle."""
+    """Return the creations, copies and deletions, by handle."""
     events: dict[int, list[tuple[str, AuditEntry]]] = {}
     wanted = {*CREATES, INSERT, TOMBSTONE}
     entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.opcode in wanted]

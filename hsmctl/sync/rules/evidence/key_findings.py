@@ -130,7 +130,7 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
 
 
 def _being_copied(key: ReportedKey, age: KeyAge, location: KeyLocation, evidence: ClusterEvidence) -> CoverageFinding:
-    """Counts and logs are older than a new key, so they name no HSM that lacks it."""
+    """Report a key that is being copied. Counts and logs are older than it, so they name no HSM that lacks it."""
     says = "is new and not yet on every HSM; it is probably being copied"
     candidates = tuple(sorted({*location.hsms, *location.candidates}))
     clues = [_listing_clue(key, age, evidence)]
@@ -161,7 +161,7 @@ def _listing_clue(key: ReportedKey, age: KeyAge, evidence: ClusterEvidence) -> C
 
 
 def _where_missing(location: KeyLocation) -> str:
-    """Completes "Key NAME", and is no more certain than the evidence."""
+    """Say where a key is missing, to follow "Key NAME", with no more certainty than the evidence has."""
     hsms = some_hsms(location.hsms)
     certain = location.certainty is Certainty.CERTAIN
     if location.cause == HALF_DELETED:
@@ -200,7 +200,7 @@ def _conclusion(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
 
 
 def _present(key: ReportedKey, evidence: ClusterEvidence) -> CoverageFinding | None:
-    """The finding about a key that no HSM is known to lack. Counts and logs cannot locate these differences."""
+    """Return the finding about a key that no HSM is known to lack. Counts and logs cannot locate these differences."""
     if material := _differing_value(key):
         finding = _base_finding(
             key, evidence, f"has a different key value on at least one HSM ({material})", EvidenceSeverity.DRIFT
@@ -250,7 +250,7 @@ def _repairable(key: ReportedKey, users: Sequence[str], evidence: ClusterEvidenc
 
 
 def _repair_choices(key: ReportedKey, users: Sequence[str]) -> Iterator[tuple[str, dict[str, str]]]:
-    """Each value that the operator can choose as the right one: its title and its option of `sync repair`."""
+    """Yield each value that the operator can choose as the right one: its title and its option of `sync repair`."""
     for name in key.differing:
         for value in REPAIRABLE.get(name, ()):
             yield f"Set {name} to {value}", {"--set": f"{name}={value}"}

@@ -32,7 +32,7 @@ _TROUBLES = {trouble.lower(): trouble for trouble in Trouble}
 
 
 def to_details(finding: CoverageFinding) -> object:
-    """The finding as the JSON values that are stored with its problem."""
+    """Return the finding as the JSON values that are stored with its problem."""
     details = {
         "kind": finding.kind,
         "name": finding.name,
@@ -63,7 +63,7 @@ def to_details(finding: CoverageFinding) -> object:
 
 
 def from_details(details: Any) -> CoverageFinding | None:  # noqa: ANN401 - JSON
-    """The finding that was stored; None if the details are no finding. Fields of later versions are ignored."""
+    """Return the finding that was stored; None if the details are no finding. Fields of later versions are ignored."""
     details = restore_advice(details)
     try:
         return CoverageFinding(

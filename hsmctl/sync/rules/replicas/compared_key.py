@@ -48,17 +48,17 @@ class ComparedKey:
 
     @property
     def worst(self) -> Cell:
-        """The worst cell, ignoring unreadable replicas."""
+        """Return the worst cell, ignoring unreadable replicas."""
         return _worst(self.cells)
 
     @property
     def agrees(self) -> bool:
-        """Whether every readable replica holds the same key with the same attributes."""
+        """Return whether every readable replica holds the same key with the same attributes."""
         return _judged_rank(self.worst) > _RANK[Cell.HEALING]
 
     @property
     def proved(self) -> bool:
-        """Whether the key is proved on every replica."""
+        """Return whether the key is proved on every replica."""
         return self.cells.count(Cell.PROVED) == len(self.cells)
 
 
@@ -79,7 +79,7 @@ def row(identity: Identity, holdings: Sequence[Holding | None], ignored: frozens
 
 
 def equal_row(key: Key, readable: tuple[bool, ...]) -> ComparedKey:
-    """The result of `row` for a key that every readable replica holds once, with the same values."""
+    """Return the result of `row` for a key that every readable replica holds once, with the same values."""
     cell = _key_cell(key, material=True, proof=True)
     reasons: tuple[str, ...] = ()
     if key.proof and cell is not Cell.PROVED:
@@ -125,7 +125,7 @@ def _row(
 
 
 def _cells(holdings: Sequence[Holding | None], holder_cells: Sequence[Cell]) -> tuple[Cell, ...]:
-    """The cells of all replicas, with the missing and unreadable ones inserted."""
+    """Return the cells of all replicas, with the missing and unreadable ones inserted."""
     cells = list(holder_cells)
     if len(cells) < len(holdings):
         for index, holding in enumerate(holdings):
@@ -142,13 +142,13 @@ _CELLS: dict[tuple[Cell, ...], tuple[Cell, ...]] = {}
 
 
 def order(row: ComparedKey) -> str:
-    """Worst first, then by label, class and id. One string, because strings sort faster than tuples."""
+    """Return the sort key: worst first, then label, class and id. One string sorts faster than a tuple."""
     object_class, key_id, label = row.identity
     return " ".join((chr(_RANK[row.worst]), label.hex(), object_class, key_id.hex()))
 
 
 def _judge(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[Cell], tuple[str, ...]]:
-    """The cell of each holding of one identity, in order, and the attributes in which they differ."""
+    """Return the cell of each holding of one identity, in order, and the attributes in which they differ."""
     forms = usual_forms(holdings)
     materials = usual_materials(holdings)
     proofs = usual_proofs(holdings)
@@ -167,12 +167,12 @@ def _judge(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[C
 
 
 def _equal_cell(holding: Holding, *, material: bool, proof: bool) -> Cell:
-    """How well an equal holding is known: as well as its least known key."""
+    """Return how well an equal holding is known: as well as its least known key."""
     return min((_key_cell(key, material=material, proof=proof) for key in holding), key=_RANK.__getitem__)
 
 
 def _key_cell(key: Key, *, material: bool, proof: bool) -> Cell:
-    """PROVED by a use of the key or by its public bytes, REPORTED by attributes."""
+    """Grade a key: PROVED by a use of it or by its public bytes, REPORTED by attributes."""
     if proof and key.proof and key.proof.kind is ProofKind.DIGEST:
         return Cell.PROVED
     if not material or key.material is None:
@@ -181,7 +181,7 @@ def _key_cell(key: Key, *, material: bool, proof: bool) -> Cell:
 
 
 def _reasons(holdings: Sequence[Holding]) -> tuple[str, ...]:
-    """Why a key is not proved although it was used."""
+    """Return why a key is not proved although it was used."""
     proofs = [key.proof for holding in holdings for key in holding if key.proof]
     reasons = dict.fromkeys(proof.reason for proof in proofs if proof.reason)
     if reasons:
@@ -197,14 +197,14 @@ def _worst(cells: tuple[Cell, ...]) -> Cell:
 
 
 def _judged_rank(cell: Cell) -> int:
-    """The rank of a cell in a row; an unreadable replica comes last, so that it never decides."""
+    """Return the rank of a cell in a row; an unreadable replica comes last, so that it never decides."""
     if cell is Cell.UNREADABLE:
         return len(_RANK)
     return _RANK[cell]
 
 
 def with_renamed(rows: Sequence[ComparedKey]) -> list[ComparedKey]:
-    """The rows, with `renamed` set if a key of the same value exists exactly on the replicas that lack this one."""
+    """Set `renamed` in a row if a key of the same value exists exactly on the replicas that lack this one."""
     names_by_candidate: dict[_PartlyMissing, list[Identity]] = {}
     for row in rows:
         if candidate := _partly_missing(row):
@@ -230,12 +230,12 @@ class _PartlyMissing(NamedTuple):
 
     @property
     def mirrored(self) -> _PartlyMissing:
-        """The same key value, with the replicas exchanged."""
+        """Return the same key value, with the replicas exchanged."""
         return self._replace(present=self.missing, missing=self.present)
 
 
 def _partly_missing(row: ComparedKey) -> _PartlyMissing | None:
-    """The row as a candidate for pairing; None if it is not missing anywhere, or not one key with one fingerprint."""
+    """Return the row as a candidate for pairing; None if nothing lacks it, or it is not one key of one value."""
     if row.worst is not Cell.MISSING or row.shared > 1:
         return None
     keys = {key.material: key for holding in row.holdings for key in holding}

@@ -43,7 +43,7 @@ from hsmctl.token.rules.replica import Inventory, Reading, Replica
 
 
 def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identity]]:
-    """The keys that every inventory has exactly once and with the same values, and the identities of all others."""
+    """Return the keys that every inventory has exactly once with equal values, and the identities of all others."""
     if not inventories:
         return [], set()
     others: set[Identity] = set()
@@ -58,7 +58,7 @@ def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identi
 
 
 def holdings_of(identities: Set[Identity], readings: Sequence[Reading]) -> Mapping[Identity, list[Holding | None]]:
-    """What each replica holds under these identities; None if the key may be among what could not be read."""
+    """Return what each replica holds under these identities; None if the key may be among what could not be read."""
     if not identities:
         return {}
     no_holdings: list[Holding | None] = [() if _is_whole(reading) else None for reading in readings]
@@ -77,7 +77,7 @@ def _is_whole(reading: Reading) -> bool:
 
 
 def _by_identity(inventory: Inventory, repeated: set[Identity]) -> Mapping[Identity, Key]:
-    """The token keys by their identity; an identity that several of them have is added to `repeated`."""
+    """Return the token keys by their identity; an identity that several of them have is added to `repeated`."""
     keys = {key.identity: key for key in inventory.keys if not key.session}
     if len(keys) < len(inventory.keys):
         repeated.update(_repeated_identities(inventory))
@@ -137,21 +137,21 @@ class Report:
 
     @property
     def exit_code(self) -> ExitCode:
-        """The verdict as an exit code; DENIED if every replica refused the login."""
+        """Return the verdict as an exit code; DENIED if every replica refused the login."""
         if self.verdict is SyncVerdict.UNKNOWN and self.readings and all(map(_was_refused, self.readings)):
             return ExitCode.DENIED
         return self.verdict.exit_code
 
     @property
     def mark(self) -> Mark:
-        """The verdict's sign. Replicas that are not ready yet make a check partial, not unreadable."""
+        """Return the verdict's sign. Replicas that are not ready yet make a check partial, not unreadable."""
         mark = self.verdict.mark
         if mark is Mark.UNREADABLE and all(reading.replica.absent for reading in self.unreadable):
             return Mark.PARTIAL
         return mark
 
     def replica_mark(self, reading: Reading, worst: Cell) -> Mark:
-        """The sign of a replica whose worst key is `worst`; if all its keys are fine, as good as the whole check."""
+        """Return the sign of a replica whose worst key is `worst`; if all are fine, that of the whole check."""
         if isinstance(reading.outcome, Failed):
             return Mark.PENDING if reading.replica.absent else Mark.UNREADABLE
         if worst in (*ERRORS, *UNSETTLED, Cell.UNREADABLE):
@@ -162,22 +162,22 @@ class Report:
 
     @property
     def differences(self) -> tuple[ComparedKey, ...]:
-        """The keys with an error."""
+        """Return the keys with an error."""
         return tuple(row for row in self.rows if row.worst in ERRORS)
 
     @property
     def unsettled(self) -> tuple[ComparedKey, ...]:
-        """The keys that are changing or healing, without a known error."""
+        """Return the keys that are changing or healing, without a known error."""
         return tuple(row for row in self.rows if row.worst in UNSETTLED)
 
     @property
     def unreadable(self) -> tuple[Reading, ...]:
-        """The replicas that could not be read."""
+        """Return the replicas that could not be read."""
         return tuple(reading for reading in self.readings if isinstance(reading.outcome, Failed))
 
     @property
     def unread_keys(self) -> tuple[str, ...]:
-        """Why some keys of readable replicas were not read."""
+        """Return why some keys of readable replicas were not read."""
         gaps = [
             f"on {reading.replica.name}, {reading.outcome.value.gap}"
             for reading in self.readings
@@ -187,12 +187,12 @@ class Report:
 
     @property
     def reasons(self) -> Mapping[str, int]:
-        """Why equal keys are not proved, with the number of keys for each reason; empty if no key was used."""
+        """Return why equal keys are not proved, with the number of keys for each reason; empty if no key was used."""
         return dict(Counter(reason for row in self.rows for reason in row.reasons).most_common())
 
     @property
     def words(self) -> str:
-        """The verdict in one line, with the numbers behind it and the keys that it leaves out."""
+        """Return the verdict in one line, with the numbers behind it and the keys that it leaves out."""
         sentences = [self._verdict_words]
         for cluster_id, scope in self.key_scopes.items():
             if not scope.complete and self._cluster_scope is None:
@@ -203,7 +203,7 @@ class Report:
 
     @property
     def _cluster_scope(self) -> KeyScope | None:
-        """What it covers, if all replicas belong to one cluster."""
+        """Return what it covers, if all replicas belong to one cluster."""
         return self.key_scopes.get(only_cluster(reading.replica for reading in self.readings))
 
     @property
@@ -235,13 +235,13 @@ class Report:
 
     @property
     def _replicas(self) -> str:
-        """`3 HSMs`, or `2 tokens` unless all are HSMs of a cluster."""
+        """Count the replicas as `3 HSMs`, or as `2 tokens` unless all are HSMs of a cluster."""
         if all(reading.replica.name.startswith("hsm-") for reading in self.readings):
             return counted(len(self.readings), "HSM")
         return counted(len(self.readings), "token")
 
     def _gaps(self) -> list[str]:
-        """Why the verdict is only incomplete or unknown."""
+        """Return why the verdict is only incomplete or unknown."""
         joining = sum(bool(reading.replica.absent) for reading in self.unreadable)
         silent = len(self.unreadable) - joining
         by_cell = Counter(row.worst for row in self.unsettled)
@@ -291,7 +291,7 @@ def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
 
 
 def with_key_scopes(report: Report, key_scopes: Mapping[str, KeyScope], user_failures: Sequence[str]) -> Report:
-    """The report with what it covers of each cluster. It does not pass if a crypto user has failed to list keys."""
+    """Add what the report covers of each cluster. It does not pass if a crypto user has failed to list keys."""
     report = replace(report, key_scopes=key_scopes, user_failures=tuple(user_failures))
     if user_failures and report.verdict.exit_code is ExitCode.OK:
         return replace(report, verdict=SyncVerdict.INCOMPLETE)
@@ -299,7 +299,7 @@ def with_key_scopes(report: Report, key_scopes: Mapping[str, KeyScope], user_fai
 
 
 def only_cluster(replicas: Iterable[Replica]) -> str:
-    """The cluster to which all replicas belong; else empty."""
+    """Return the cluster to which all replicas belong; else empty."""
     cluster_ids = {replica.cluster_id for replica in replicas}
     return cluster_ids.pop() if len(cluster_ids) == 1 else ""
 
@@ -315,7 +315,7 @@ def _uncopied_attributes(readings: Sequence[Reading]) -> frozenset[str]:
 
 
 def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:
-    """The scope of all readable replicas together, which have these numbers of session keys."""
+    """Return the scope of all readable replicas together, which have these numbers of session keys."""
     inventories = _inventories(readings)
     visible_counts = [len(inventory.keys) - count for inventory, count in zip(inventories, sessions, strict=True)]
     totals = [inventory.total for inventory in inventories]
@@ -335,19 +335,19 @@ def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope
 
 
 def _sessions(inventory: Inventory) -> int:
-    """The number of session keys."""
+    """Return the number of session keys."""
     return sum(1 for key in inventory.keys if key.session)
 
 
 def _inventories(readings: Sequence[Reading]) -> list[Inventory]:
-    """The inventories of the readable replicas."""
+    """Return the inventories of the readable replicas."""
     return [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
 
 
 def _verdict(
     rows: Sequence[ComparedKey], readings: Sequence[Reading], scope: VisibleScope, *, all_proved: bool
 ) -> SyncVerdict:
-    """The verdict word. A known error counts more than missing evidence."""
+    """Return the verdict word. A known error counts more than missing evidence."""
     worst = {row.worst for row in rows}
     unreadable = sum(isinstance(reading.outcome, Failed) for reading in readings)
     if worst & {Cell.MISSING, Cell.DIFFERENT}:
@@ -364,5 +364,5 @@ def _verdict(
 
 
 def _was_refused(reading: Reading) -> bool:
-    """Whether the replica answered and refused access."""
+    """Return whether the replica answered and refused access."""
     return isinstance(reading.outcome, Failed) and isinstance(reading.outcome.error, Denied)
