@@ -74,7 +74,7 @@ class HsmctlApp(SessionApp):
         start_on: str = OVERVIEW.name,
         first_screen: tuple[str, str] | None = None,
     ) -> None:
-        """`others` are further contexts and regions to show; `closed` are those that failed to open.
+        """Prepare the app; `others` are further contexts and regions, and `closed` those that failed to open.
 
         `every` is the refresh interval in seconds; by default the saved one, or the context's usual one.
 
@@ -101,14 +101,14 @@ class HsmctlApp(SessionApp):
 
     @property
     def session(self) -> ContextSession:
-        """The context and region of the current screen; on the fleet screen, those of the selected cluster."""
+        """Return the context and region of the current screen; on the fleet screen, those of the selected cluster."""
         if self.is_running and self.screen_stack:
             return self.current_screen.session
         return self.sessions.members[0]
 
     @property
     def current_screen(self) -> BaseScreen:
-        """The current screen, or the one below the open windows."""
+        """Return the current screen, or the one below the open windows."""
         for screen in reversed(self.screen_stack):
             if isinstance(screen, BaseScreen):
                 return screen

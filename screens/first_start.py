@@ -73,7 +73,7 @@ class FirstStartScreen(Screen[None]):
             self._logo = "\n".join(_LOGO).replace(" ", "\N{NO-BREAK SPACE}")
 
     def compose(self) -> ComposeResult:
-        """The name, the panels, where the settings go, and the keys."""
+        """Lay out the name, the panels, where the settings go, and the keys."""
         home = Path.home()
         path = self._path
         if path.is_relative_to(home):

@@ -53,7 +53,7 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
 
 
 def _is_key(key: str) -> bool:
-    """Whether Textual knows the name; it would press any other without an effect."""
+    """Return whether Textual knows the name; it would press any other without an effect."""
     name = _MODIFIERS.sub("", key)
     if len(name) == 1 or {key, name} & {known.value for known in Keys} or _PAUSE.fullmatch(key):
         return True
@@ -92,6 +92,6 @@ async def _wait_for_workers(app: HsmctlApp) -> None:
 
 
 def _is_busy(app: HsmctlApp) -> bool:
-    """The worker of a form or a plan waits for the user while its window is open."""
+    """Return whether work is under way. A form or a plan whose window is open only waits for the user."""
     is_asking = app.screen.is_modal and not app.screen.has_class(COVER)
     return any(not (worker.is_finished or (is_asking and worker.group == "plan")) for worker in app.workers)

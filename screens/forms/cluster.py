@@ -166,7 +166,7 @@ def _create(situation: Situation) -> Layout:
     form = situation.form
     context = situation.connection.context
     given_name = first({**situation.typed, **situation.filled}, "name")
-    existing = _named(given_name, situation)
+    existing = _find_cluster(given_name, situation)
     own_secrets = context.conveniences.own_secrets
     authorities = _authorities(context, _ca_tokens(situation))
     has_roots = bool(context.hardware_roots)
@@ -210,7 +210,7 @@ def _create(situation: Situation) -> Layout:
         backup = replace(form["backup"], label="From backup", rare=True, hidden=existing is not None)
         own_ca = _own_ca_field(context, values)
         gets_table = True
-        if named := _named(first(values, "name"), situation):
+        if named := _find_cluster(first(values, "name"), situation):
             has_table = named.name in context.cluster or named.cluster_id in context.cluster
             gets_table = needs_signature(named) and not has_table and "signed_cert" not in situation.typed
         of_creation = ("hsm_type", "network_type", "retention", "tags")
@@ -241,19 +241,19 @@ def _create(situation: Situation) -> Layout:
     return layout
 
 
-def _named(name: str, situation: Situation) -> Cluster | None:
+def _find_cluster(name: str, situation: Situation) -> Cluster | None:
     clusters = (cluster for cluster in situation.clusters if cluster.state is not ClusterState.DELETED)
     return next((cluster for cluster in clusters if name and name in (cluster.name, cluster.cluster_id)), None)
 
 
 def _free_name(name: str, situation: Situation) -> str:
     candidates = (name, *(f"{name}-{number}" for number in range(2, len(situation.clusters) + 2)))
-    return next(candidate for candidate in candidates if _named(candidate, situation) is None)
+    return next(candidate for candidate in candidates if _find_cluster(candidate, situation) is None)
 
 
 def _name_field(situation: Situation, values: FieldValues) -> Field:
     remark = None
-    if other := _named(first(values, "name"), situation):
+    if other := _find_cluster(first(values, "name"), situation):
         remark = (Mark.ATTENTION, f"{other.cluster_id} has this name; no new cluster is created")
     return replace(situation.form["name"], help="The cluster's Name tag, such as orders.", remark=remark)
 

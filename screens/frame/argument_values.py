@@ -83,7 +83,7 @@ def _file_names(screen: DataScreen) -> list[str]:
 
 
 def _keys(screen: DataScreen) -> Iterable[Key]:
-    """The keys that the last check of this cluster found."""
+    """Return the keys that the last check of this cluster found."""
     if screen.cluster is None:
         return ()
     judgement = screen.session.fleet.check(screen.cluster).judgement
@@ -93,7 +93,7 @@ def _keys(screen: DataScreen) -> Iterable[Key]:
 
 
 def _labels(screen: DataScreen) -> set[str]:
-    """The labels of the keys that the cluster reported at the last check."""
+    """Return the labels of the keys that the cluster reported at the last check."""
     if screen.cluster is None:
         return set()
     report = screen.session.fleet.check(screen.cluster).coverage

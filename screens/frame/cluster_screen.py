@@ -29,21 +29,21 @@ class ClusterOrTokenScreen(BaseScreen):
 
     @property
     def cluster(self) -> Cluster | None:
-        """The cluster as last seen; for a token, the one that it belongs to."""
+        """Return the cluster as last seen; for a token, the one that it belongs to."""
         if isinstance(self._subject, ShownToken):
             return self._subject.cluster
         return self.session.fleet.cluster(self._subject.cluster_id) or self._subject
 
     @property
     def token(self) -> ShownToken | None:
-        """The token that the screen was opened for."""
+        """Return the token that the screen was opened for."""
         if isinstance(self._subject, ShownToken):
             return self._subject
         return None
 
     @property
     def check(self) -> SyncCheck:
-        """The last check of the cluster, or else of the context's tokens."""
+        """Return the last check of the cluster, or else of the context's tokens."""
         return self.session.fleet.check(self.cluster)
 
     @property
@@ -55,7 +55,7 @@ class ClusterOrTokenScreen(BaseScreen):
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """The cluster or token, and the screen if it has no tab."""
+        """Return the cluster or token, and the screen if it has no tab."""
         crumbs = []
         if self.cluster:
             crumbs.append((cluster_name(self.cluster), OVERVIEW))
@@ -86,5 +86,5 @@ class ClusterBaseScreen(ClusterOrTokenScreen):
 
     @property
     def cluster(self) -> Cluster:
-        """The cluster as last seen."""
+        """Return the cluster as last seen."""
         return super().cluster or self._cluster

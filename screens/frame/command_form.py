@@ -46,7 +46,7 @@ def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None =
     Raises:
         UsageError: the command does not take these arguments.
     """
-    options, words = _parsed(form, text)
+    options, words = _parse_words(form, text)
     values = {name: list(option_values) for name, option_values in options.items()}
     open_positionals = [field for field in form.fields if not field.option and field.name not in values]
     for word in words:
@@ -70,7 +70,7 @@ def is_complete(form: Form, values: FieldValues) -> bool:
     return all(values.get(field.name) for field in form.fields if field.required)
 
 
-def _parsed(form: Form, text: str) -> tuple[FieldValues, Sequence[str]]:
+def _parse_words(form: Form, text: str) -> tuple[FieldValues, Sequence[str]]:
     """Return the values of the options, and the other words. Secrets are no options here: `:` lines are saved."""
     options = [
         _option(field) for field in form.fields if (field.option or field.name == "cluster") and not field.secret
@@ -177,7 +177,7 @@ def open_form(
 
 
 def _read_form(path: Sequence[str]) -> Form:
-    """Runs on a thread, because it imports the command tree."""
+    """Read the form of a command. Call this on a thread, because it imports the command tree."""
     from hsmctl.app import forms
 
     return forms.form(path)

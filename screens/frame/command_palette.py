@@ -38,7 +38,7 @@ class CommandProvider(Provider):
 
     @property
     def _room(self) -> int:
-        """Width of a line."""
+        """Return the width of a line."""
         return min(_WINDOW, self.screen.size.width) - _FRAME
 
     def _runs(self) -> Iterator[tuple[str, UiCommand, Callable[[], Awaitable[None]]]]:

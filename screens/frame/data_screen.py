@@ -97,7 +97,7 @@ class DataScreen(Screen[None]):
     """The name it was opened by."""
 
     def __init__(self, session: ContextSession, table: Table[Any]) -> None:
-        """`table` has the cursor and is filtered."""
+        """Prepare the screen; `table` is the one that has the cursor and is filtered."""
         super().__init__(classes=" ".join(_size_classes(self.app.size)))
         self._session = session
         self.table = table
@@ -108,27 +108,27 @@ class DataScreen(Screen[None]):
 
     @property
     def hsmctl_app(self) -> SessionApp:
-        """The app, with its own type."""
+        """Return the app, with its own type."""
         return cast("SessionApp", self.app)
 
     @property
     def session(self) -> ContextSession:
-        """The screen's context and region, with their data."""
+        """Return the screen's context and region, with their data."""
         return self._session
 
     @property
     def fleet(self) -> FleetState:
-        """What is known."""
+        """Return what is known about the clusters."""
         return self.session.fleet
 
     @property
     def data_time(self) -> datetime | None:
-        """When the data was read."""
+        """Return when the data was read."""
         return self.session.fleet.read_at
 
     @property
     def cluster(self) -> Cluster | None:
-        """The screen's cluster, the selected one, or the only one."""
+        """Return the screen's cluster, the selected one, or the only one."""
         clusters = self.hsmctl_app.sessions.fleet.clusters or ()
         if len(clusters) == 1:
             return clusters[0]
@@ -136,61 +136,61 @@ class DataScreen(Screen[None]):
 
     @property
     def chosen_cluster(self) -> Cluster | None:
-        """The cluster that the operator works on, to which the tabs lead."""
+        """Return the cluster that the operator works on, to which the tabs lead."""
         if self.spans_clusters:
             return self.hsmctl_app.last_cluster or self.cluster
         return self.cluster or self.hsmctl_app.last_cluster
 
     @property
     def target_name(self) -> str | None:
-        """What an action would be about."""
+        """Return what an action would be about."""
         return self.selected_id
 
     @property
     def token(self) -> ShownToken | None:
-        """The screen's token, or the selected one."""
+        """Return the screen's token, or the selected one."""
         return None
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the selected item."""
+        """Return the id of the selected item."""
         return None
 
     @property
     def hsm_id(self) -> str:
-        """The id of the selected HSM; empty if the selection is no HSM."""
+        """Return the id of the selected HSM; empty if the selection is no HSM."""
         if self.cluster is None:
             return ""
         return next((hsm.hsm_id for hsm in self.cluster.hsms if hsm.hsm_id == self.selected_id), "")
 
     @property
     def location(self) -> Location:
-        """What leads back here."""
+        """Return what leads back here."""
         return Location(self.noun, self.chosen_cluster, self.table.current_identity, self.token)
 
     @property
     def opened_by(self) -> UiCommand:
-        """The command that opens this screen."""
+        """Return the command that opens this screen."""
         return next(command for command in NOUNS if command.name == self.noun)
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """The end of the path in the header, with the command that leads to each name."""
+        """Return the end of the path in the header, with the command that leads to each name."""
         return ((self.opened_by.title, self.opened_by),)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands for the key line. Those that cannot be used now are left out later."""
+        """Return the commands for the key line. Those that cannot be used now are left out later."""
         return self.main_commands
 
     @property
     def problem(self) -> Problem | None:
-        """The problem that `f` fixes: the selected one, or the worst that this screen is about."""
+        """Return the problem that `f` fixes: the selected one, or the worst that this screen is about."""
         return next((problem for problem in self.cluster_problems() if screen_of_problem(problem) == self.noun), None)
 
     @property
     def selected_fix(self) -> Fix:
-        """What `f` opens."""
+        """Return what `f` opens."""
         if self.problem:
             return self.problem.next_step
         return NO_FIX
@@ -228,22 +228,22 @@ class DataScreen(Screen[None]):
 
     @property
     def on_top(self) -> bool:
-        """Whether only windows are above it. A covered screen must not redraw: Textual would repaint everything."""
+        """Return whether only windows are above it. If a covered screen redraws, Textual repaints everything."""
         return next((screen for screen in reversed(self.app.screen_stack) if not screen.is_modal), None) is self
 
     @property
     def is_current(self) -> bool:
-        """Whether it can be seen. Textual counts a covered screen too, and repaints the top one for its messages."""
+        """Return whether it can be seen. Textual's own answer includes covered screens, which causes repaints."""
         return self.on_top and super().is_current
 
     @property
     def busy(self) -> bool:
-        """Whether the screen is waiting for data of its own, or for a window of a change."""
+        """Return whether the screen is waiting for data of its own, or for a window of a change."""
         return any(worker.node is self and not worker.is_finished for worker in self.workers)
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Whether `reload` is called at the interval, and not only after a change."""
+        """Return whether `reload` is called at the interval, and not only after a change."""
         return True
 
     def show(self) -> None:
@@ -283,7 +283,7 @@ class DataScreen(Screen[None]):
         self.notify(why, severity="warning", markup=False, timeout=max(5, len(why) / 10))
 
     def body(self) -> ComposeResult:
-        """The widgets between the tabs and the key line: by default the verdict, the table and its details."""
+        """Lay out the widgets between the tabs and the key line: by default the verdict, the table and its details."""
         self.list_panel.entitle(self.opened_by.title)
         if self.has_verdict:
             yield self.verdict
@@ -291,7 +291,7 @@ class DataScreen(Screen[None]):
 
     @cached_property
     def list_panel(self) -> Panel:
-        """The panel around the table."""
+        """Return the panel around the table."""
         return Panel("", self.table, id="list")
 
     def list_note(self, shown: int, total: int) -> str:
@@ -306,7 +306,7 @@ class DataScreen(Screen[None]):
 
     @property
     def detail_title(self) -> str:
-        """The title of the details."""
+        """Return the title of the details."""
         return self.selected_id or "Details"
 
     def describe(self, width: int) -> Description | None:

@@ -27,7 +27,7 @@ class Navigation:
 
     @property
     def leaves_later(self) -> bool:
-        """Whether another screen was asked for, which opens once the clusters are known."""
+        """Return whether another screen was asked for, which opens once the clusters are known."""
         return self._postponed is not None
 
     def go(self, noun: str, name: str = "") -> None:
@@ -94,7 +94,7 @@ class Navigation:
 
     @property
     def _clusters_pending(self) -> bool:
-        """Whether AWS has neither listed the clusters nor failed to."""
+        """Return whether AWS has neither listed the clusters nor failed to."""
         fleet = self._screen.fleet
         return fleet.clusters is None and fleet.error is None
 

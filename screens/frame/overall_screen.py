@@ -21,7 +21,7 @@ class OverallScreen(BaseScreen):
 
     @property
     def session(self) -> ContextSession:
-        """The context and region of the selected cluster or token; the first ones if there is none."""
+        """Return the context and region of the selected cluster or token; the first ones if there is none."""
         if self.token:
             return self.token.session
         if self.cluster and (session := self._sessions.of(self.cluster)):
@@ -30,7 +30,7 @@ class OverallScreen(BaseScreen):
 
     @property
     def fleet(self) -> FleetState:
-        """What is known about all contexts and regions shown."""
+        """Return what is known about all contexts and regions shown."""
         return self._sessions.fleet
 
     @on(Table.Moved)

@@ -34,7 +34,7 @@ class OwnData(Generic[Data]):
         judge: Callable[[Data, int], Iterable[Spans]],
         empty: Sequence[Spans] = (),
     ) -> None:
-        """`show` fills the table, or it shows `empty`; `judge` gives the verdict for a width. `what` follows "read"."""
+        """Set up the data; `show` fills the table, else `empty` shows, `judge` gives the verdict, `what` is read."""
         self._screen = screen
         self._what = what
         self._ask = ask

@@ -183,10 +183,10 @@ class _Review:
 
     async def offer(self, make: Callable[[], Plan]) -> PlanOffer:
         """Make the plan, and find out what its window offers."""
-        offer, self.secrets = await call(partial(self._checked, make), seconds=PLAN_SECONDS)
+        offer, self.secrets = await call(partial(self._make_checked_offer, make), seconds=PLAN_SECONDS)
         return offer
 
-    def _checked(self, make: Callable[[], Plan]) -> tuple[PlanOffer, PlanSecrets]:
+    def _make_checked_offer(self, make: Callable[[], Plan]) -> tuple[PlanOffer, PlanSecrets]:
         from hsmctl.screens.frame.plan_fixes import plan_fixes
 
         connection = self._session.connection
@@ -209,7 +209,7 @@ class _Review:
         ), secrets
 
     def _with_saving(self, plan: Plan) -> Plan:
-        """The lab writes its context anew at every start, so nothing is saved there."""
+        """Add the saving of settings to a plan, except in the lab, which writes its context anew at every start."""
         settings = self._session.connection.settings
         if settings.context.kind is ContextKind.LAB:
             return plan

@@ -81,7 +81,7 @@ class Reloader:
         return {problem.identity for problem in problems if problem.sync_finding or problem.mark is Mark.BAD}
 
     def _problems(self) -> set[Hashable]:
-        """The problems that lead to this screen. With another sentence, one has another cause or extent."""
+        """Return the problems that lead to this screen. With another sentence, one has another cause or extent."""
         screen = self._screen
         return {
             (problem.identity, problem.says)

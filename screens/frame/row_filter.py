@@ -14,7 +14,7 @@ class RowFilter:
 
     @property
     def is_open(self) -> bool:
-        """Whether the line is shown."""
+        """Return whether the line is shown."""
         return bool(self._screen.query(FilterLine))
 
     async def open(self) -> None:

@@ -56,7 +56,7 @@ class ScreenBars:
         self.key_line = KeyLine()
 
     def compose_top(self) -> ComposeResult:
-        """The header and the tabs. The list of all clusters has no tabs: they belong to one cluster."""
+        """Lay out the header and the tabs. The list of all clusters has no tabs: they belong to one cluster."""
         yield self._header
         if self._screen.noun != FLEET.name:
             from hsmctl.screens.widgets.tabs import ViewTabs
@@ -111,7 +111,7 @@ def _tabs_of(screen: DataScreen) -> Sequence[UiCommand]:
 
 
 def _tab_of(noun: str) -> str:
-    """One HSM belongs to the tab of all HSMs."""
+    """Return the tab of a screen; that of one HSM is the tab of all HSMs."""
     if noun == HSM.name:
         return CLUSTER.name
     return noun

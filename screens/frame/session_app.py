@@ -75,7 +75,7 @@ class SessionApp(BaseApp[None]):
     @property
     @abstractmethod
     def session(self) -> ContextSession:
-        """The context and region of the current screen."""
+        """Return the context and region of the current screen."""
 
     @abstractmethod
     def go(self, noun: str, cluster: Cluster | None, item: Hashable = "") -> None:
@@ -99,12 +99,12 @@ class SessionApp(BaseApp[None]):
 
     @property
     def usual_interval(self) -> float:
-        """The saved refresh interval of the context, or the default."""
+        """Return the saved refresh interval of the context, or the default."""
         return self.preferences.every.get(self.sessions.members[0].connection.context.name, self._default_interval)
 
     @property
     def last_cluster(self) -> Cluster | None:
-        """The cluster whose screens were shown last, unless all clusters were shown since."""
+        """Return the cluster whose screens were shown last, unless all clusters were shown since."""
         if self._cluster_id:
             return self.sessions.fleet.cluster(self._cluster_id)
         return None

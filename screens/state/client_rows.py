@@ -77,31 +77,31 @@ class ClientRow(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Its name in the context."""
+        """Return its name in the context."""
         return self.entry.name
 
     @property
     def is_readable(self) -> bool:
-        """Whether hsmctl can run programs on it."""
+        """Return whether hsmctl can run programs on it."""
         return self.entry.remote or self.entry.name == LOCAL
 
     @property
     def reading(self) -> HostReading | None:
-        """Its answer."""
+        """Return its answer."""
         if isinstance(self.outcome, Ok):
             return self.outcome.value
         return None
 
     @property
     def error(self) -> HsmctlError | None:
-        """Why it could not be read."""
+        """Return why it could not be read."""
         if isinstance(self.outcome, Failed):
             return self.outcome.error
         return None
 
     @property
     def clusters(self) -> Sequence[Cluster]:
-        """The clusters that it was checked for; until it has answered, the one that the context gives it."""
+        """Return the clusters that it was checked for; until it has answered, the one that the context gives it."""
         if self.reading:
             return [check.cluster for check in self.reading.checks]
         if len(self.given) == 1:
@@ -110,7 +110,7 @@ class ClientRow(NamedTuple):
 
     @property
     def problems(self) -> list[tuple[Cluster, ClientFinding]]:
-        """The findings that did not pass, worst first."""
+        """Return the findings that did not pass, worst first."""
         if self.reading is None:
             return []
         findings = [(check.cluster, finding) for check in self.reading.checks for finding in check.findings]
@@ -119,21 +119,21 @@ class ClientRow(NamedTuple):
 
     @property
     def cluster(self) -> Cluster | None:
-        """The cluster that commands about it concern: that of its worst problem, or its first."""
+        """Return the cluster that commands about it concern: that of its worst problem, or its first."""
         if problems := self.problems:
             return problems[0][0]
         return next(iter(self.clusters), None)
 
     @property
     def sdk(self) -> str:
-        """The versions of its components."""
+        """Return the versions of its components."""
         if self.reading is None:
             return ""
         return ", ".join(sorted({component.version for component in self.reading.state.components} - {""}))
 
     @property
     def configuration(self) -> tuple[Mark, str]:
-        """The result of its check in a few words, or what is wrong with its network path if that is worse."""
+        """Return the result of its check in a few words, or what is wrong with its network path if that is worse."""
         mark, words = self._check_result
         if self.path_problems and rank(self.path_problems[0].mark) < rank(mark):
             return self.path_problems[0].mark, f"network: {self.path_problems[0].brief}"
@@ -161,13 +161,13 @@ class ClientRow(NamedTuple):
 
     @property
     def failed_probes(self) -> list[PastProbe]:
-        """The HSMs that its last test did not reach, or could not try."""
+        """Return the HSMs that its last test did not reach, or could not try."""
         failed = [probe for probe in self.probes if probe.verdict is not NetVerdict.REACHABLE]
         return sorted(failed, key=lambda probe: rank(probe.verdict.mark))
 
     @property
     def last_test(self) -> tuple[Mark, str, datetime] | None:
-        """The result of its last connection test, with the time of its oldest part."""
+        """Return the result of its last connection test, with the time of its oldest part."""
         if not self.probes:
             return None
         hsms = {probe.hsm_id for probe in self.probes}
@@ -180,7 +180,7 @@ class ClientRow(NamedTuple):
 
     @property
     def last_connection(self) -> tuple[Mark, str, datetime] | None:
-        """Whether cloudhsm-cli connected during its check, and when. Only a full success is stored as a test."""
+        """Return whether cloudhsm-cli connected during its check, and when. Only a full success is stored as a test."""
         if self.reading is None:
             return None
         findings = (finding for check in self.reading.checks for finding in check.findings)
@@ -193,7 +193,7 @@ class ClientRow(NamedTuple):
 
     @property
     def mark(self) -> Mark:
-        """The worse of its check and its last test."""
+        """Return the worse of its check and its last test."""
         marks = [self.configuration[0]]
         if test := self.last_test:
             marks.append(test[0])

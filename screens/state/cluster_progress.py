@@ -83,7 +83,7 @@ class ClusterProgress:
 
     @property
     def open_operation(self) -> Operation | None:
-        """The `cluster up` that is running or was interrupted."""
+        """Return the `cluster up` that is running or was interrupted."""
         operation = self.operation
         if operation and operation.state is OperationState.OPEN and operation.left:
             return operation
@@ -91,7 +91,7 @@ class ClusterProgress:
 
     @property
     def after_pause(self) -> Command | None:
-        """The command that goes on, if the operation has stopped for an offline CA."""
+        """Return the command that goes on, if the operation has stopped for an offline CA."""
         if self.cluster and self.operation:
             return continuation(self.cluster, (self.operation,))
         return None
@@ -107,7 +107,7 @@ class ClusterProgress:
 
     @cached_property
     def passed(self) -> Mapping[Stage, Mark]:
-        """The steps that lie behind, each with what is known about it."""
+        """Return the steps that lie behind, each with what is known about it."""
         marks = self._shown_by_cluster()
         for stage, records in self.records.items():
             if any(record.state is not StepState.DONE for record in records):
@@ -118,20 +118,20 @@ class ClusterProgress:
 
     @cached_property
     def current(self) -> Stage | None:
-        """The step that is running or comes next; None after the last."""
+        """Return the step that is running or comes next; None after the last."""
         if operation := self.open_operation:
             return next(stage for stage, records in self.records.items() if operation.left[0] in records)
         return next((stage for stage in Stage if stage not in self.passed), None)
 
     @property
     def usually_left(self) -> timedelta:
-        """How long the rest of the operation usually takes on AWS."""
+        """Return how long the rest of the operation usually takes on AWS."""
         if self.open_operation is None:
             return timedelta()
         return sum((record.step.usual for record in self.open_operation.left if record.step.usual), timedelta())
 
     def _shown_by_cluster(self) -> dict[Stage, Mark]:
-        """What the cluster and its files show. They say nothing about client hosts and users."""
+        """Return what the cluster and its files show. They say nothing about client hosts and users."""
         cluster = self.cluster
         stored = self.initialization
         if cluster is None:

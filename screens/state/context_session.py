@@ -67,17 +67,17 @@ class ShownToken(NamedTuple):
 
     @property
     def entry(self) -> TokenEntry:
-        """Its settings."""
+        """Return its settings."""
         return next(entry for entry in self.session.connection.context.tokens if entry.name == self.name)
 
     @property
     def identity(self) -> tuple[str, str]:
-        """The names of context and token."""
+        """Return the names of context and token."""
         return self.session.connection.context.name, self.name
 
     @property
     def cluster(self) -> Cluster | None:
-        """The cluster that it belongs to, if AWS has listed that."""
+        """Return the cluster that it belongs to, if AWS has listed that."""
         if self.entry.cluster:
             return self.session.fleet.cluster(self.entry.cluster)
         return None
@@ -124,7 +124,7 @@ class ContextSession:
 
     @property
     def lab(self) -> bool:
-        """Whether this is the lab's own context, which can also control the lab."""
+        """Return whether this is the lab's own context, which can also control the lab."""
         return self.connection.context.kind is ContextKind.LAB
 
     @property
@@ -134,7 +134,7 @@ class ContextSession:
 
     @property
     def tokens(self) -> tuple[ShownToken, ...]:
-        """The context's tokens."""
+        """Return the context's tokens."""
         return tuple(ShownToken(self, entry.name) for entry in self.connection.context.tokens)
 
     async def look(self) -> None:
@@ -270,7 +270,7 @@ class ContextSession:
 
     @property
     def running(self) -> tuple[RunningChange, ...]:
-        """The operations that run here, then those that other processes were just seen to run."""
+        """Return the operations that run here, then those that other processes were just seen to run."""
         own_runs = tuple(run for run in self.fleet.runs if run.running)
         if self._runs_elsewhere and self.connection.clock.monotonic() < self._elsewhere_until:
             return *own_runs, *self._runs_elsewhere
@@ -322,7 +322,7 @@ class ContextSession:
             self._set_fleet(self.fleet._replace(holds_error=error))
 
     def by_coverage(self, cluster: Cluster) -> bool:
-        """Whether the cluster is checked by what it reports, because a real cluster is one replica to its clients.
+        """Return whether the cluster is checked by what it reports, as a real one is one replica to its clients.
 
         As in `sync check`, so is the lab. Several tokens of a context are compared as well.
         """

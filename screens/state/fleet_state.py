@@ -68,33 +68,33 @@ class FleetState(NamedTuple):
 
     @property
     def answered(self) -> bool:
-        """Whether anything is known, even if only an error."""
+        """Return whether anything is known, even if only an error."""
         return self.clusters is not None or bool(self.error or self.holds_error or self.status_error or self.unread)
 
     @property
     def unread_because(self) -> HsmctlError | None:
-        """Why the region or its status could not be read. Unread holds are a problem of each cluster that is known."""
+        """Say why the region or its status could not be read. Unread holds are a problem of each known cluster."""
         if error := self.error or self.status_error:
             return error
         return None if self.clusters else self.holds_error
 
     @property
     def complete(self) -> bool:
-        """Whether every source has answered for every cluster."""
+        """Return whether every source has answered for every cluster."""
         if self.clusters is None or self.awaited:
             return False
         return all(cluster.cluster_id in self.statuses and self.is_checked(cluster) for cluster in self.clusters)
 
     @property
     def loading(self) -> bool:
-        """Whether a first answer or a check is still awaited."""
+        """Return whether a first answer or a check is still awaited."""
         if self.clusters is None or self.awaited:
             return True
         return any(cluster.cluster_id not in self.statuses or self.check(cluster).running for cluster in self.clusters)
 
     @property
     def unread_runs(self) -> list[RunningChange]:
-        """The changes from here that are running, or that ended after the clusters were read."""
+        """Return the changes from here that are running, or that ended after the clusters were read."""
         return [run for run in self.runs if run.ended is None or (self.read_at and run.ended > self.read_at)]
 
     def check(self, cluster: Cluster | None) -> SyncCheck:
@@ -129,7 +129,7 @@ class FleetState(NamedTuple):
 
     @property
     def oldest_pass(self) -> datetime | None:
-        """The oldest recorded check among the clusters that were not checked here; None unless all have passed."""
+        """Return the oldest recorded check of the clusters that were not checked here; None unless all passed."""
         times = [self.passed_at(cluster) for cluster in self.clusters or () if not self.is_checked(cluster)]
         if None in times:
             return None

@@ -32,7 +32,7 @@ class HsmFigures(NamedTuple):
 
     @property
     def is_troubled(self) -> bool:
-        """Whether something is or may be wrong with it."""
+        """Return whether something is or may be wrong with it."""
         return rank(self.mark) < rank(Mark.PENDING)
 
 

@@ -69,12 +69,12 @@ class Reachability:
 
     @property
     def hsms(self) -> Sequence[str]:
-        """The HSMs, grouped by zone. The command line uses the same numbers."""
+        """Return the HSMs, grouped by zone. The command line uses the same numbers."""
         return tuple(dict.fromkeys(pair.hsm for pair in self.pairs))
 
     @property
     def client_paths(self) -> Sequence[ClientPaths]:
-        """The paths by client, worst client first."""
+        """Return the paths by client, worst client first."""
         pairs_by_client: dict[tuple[str, int, int], dict[str, PairResult]] = {}
         for pair in self.pairs:
             pairs_by_client.setdefault((pair.client, pair.port, pair.family), {})[pair.hsm] = pair
@@ -101,7 +101,7 @@ class Reachability:
 
     @property
     def fixes(self) -> Sequence[str]:
-        """The different fixes that the paths need, those of the worst client first."""
+        """Return the different fixes that the paths need, those of the worst client first."""
         pairs = [pair for paths in self.client_paths for pair in paths.pairs.values()]
         findings = [finding for pair in pairs for finding in (pair.primary, *pair.findings) if finding]
         return tuple(dict.fromkeys(finding.fix for finding in findings if finding.decides and finding.fix))

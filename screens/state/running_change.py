@@ -46,14 +46,14 @@ class RunningChange:
 
     @property
     def title(self) -> str:
-        """The plan's title, with the cluster's name in the place of its id."""
+        """Return the plan's title, with the cluster's name in the place of its id."""
         if self.plan.cluster_id and self.cluster_name:
             return self.plan.title.replace(self.plan.cluster_id, self.cluster_name)
         return self.plan.title
 
     @property
     def running(self) -> bool:
-        """Whether it is still running."""
+        """Return whether it is still running."""
         return self.ended is None
 
     @property

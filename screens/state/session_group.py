@@ -83,17 +83,17 @@ class SessionGroup:
 
     @property
     def many(self) -> bool:
-        """Whether there are several."""
+        """Return whether several contexts or regions are shown."""
         return self.total > 1
 
     @property
     def contexts(self) -> int:
-        """Number of contexts."""
+        """Return the number of contexts."""
         return len({session.connection.context.name for session in self.members}) + len(self.closed)
 
     @property
     def fleet(self) -> FleetState:
-        """The combined data."""
+        """Return the combined data."""
         if not self.many:
             return self.members[0].fleet
         fleets = tuple(session.fleet for session in self.members)
@@ -105,7 +105,7 @@ class SessionGroup:
 
     @property
     def problems(self) -> tuple[Problem, ...]:
-        """Everything that needs attention, worst first."""
+        """Return everything that needs attention, worst first."""
         fleet = self.fleet
         if fleet.answered and self._problems[0] is not fleet:
             from hsmctl.screens.state.cluster_problems import all_problems
@@ -124,12 +124,12 @@ class SessionGroup:
 
     @property
     def uses_aws(self) -> bool:
-        """Whether any context has more than tokens."""
+        """Return whether any context has more than tokens."""
         return bool(self.closed) or any(session.uses_aws for session in self.members)
 
     @property
     def tokens(self) -> tuple[ShownToken, ...]:
-        """The tokens of all contexts; each once, however many regions of its context are shown."""
+        """Return the tokens of all contexts; each once, however many regions of its context are shown."""
         by_identity: dict[tuple[str, str], ShownToken] = {}
         for session in self.members:
             for token in session.tokens:
@@ -145,12 +145,12 @@ class SessionGroup:
 
     @property
     def total(self) -> int:
-        """Number of regions of all contexts; a context that could not be opened counts as one."""
+        """Return the number of regions of all contexts; a context that could not be opened counts as one."""
         return len(self.members) + len(self.closed)
 
     @property
     def read(self) -> int:
-        """Number of regions that were read."""
+        """Return the number of regions that were read."""
         return sum(session.fleet.clusters is not None and session.fleet.error is None for session in self.members)
 
     def _merge(self, fleets: Sequence[FleetState]) -> FleetState:

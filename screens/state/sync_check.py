@@ -72,19 +72,19 @@ class SyncCheck:
 
     @property
     def report(self) -> Report | None:
-        """The comparison so far."""
+        """Return the comparison so far."""
         return self.judgement.report if self.judgement else None
 
     @property
     def complete(self) -> bool:
-        """Whether all replicas have answered."""
+        """Return whether all replicas have answered."""
         if self.report is None:
             return self.coverage is not None
         return len(self.report.readings) == len(self.replicas)
 
     @property
     def login_refused(self) -> bool:
-        """Whether a login was refused. Then nothing retries automatically, because five wrong PINs lock a user."""
+        """Return whether a login was refused. Nothing then retries by itself: five wrong PINs lock a user."""
         readings = self.report.readings if self.report else ()
         login_errors = self.coverage.evidence.failed_logins.values() if self.coverage else ()
         return (
@@ -103,7 +103,7 @@ class SyncCheck:
 
     @property
     def noun(self) -> str:
-        """What is compared: HSMs, or the tokens of a context."""
+        """Return what is compared: HSMs, or the tokens of a context."""
         if all(replica.name.startswith("hsm-") for replica in self.replicas):
             return "HSM"
         return "token"

@@ -39,19 +39,19 @@ class AttentionScreen(OverallScreen):
 
     @property
     def cluster(self) -> Cluster | None:
-        """The cluster of the selected finding."""
+        """Return the cluster of the selected finding."""
         if self.problems.current:
             return self.problems.current.cluster
         return super().cluster
 
     @property
     def problem(self) -> Problem | None:
-        """The selected problem."""
+        """Return the selected problem."""
         return self.problems.current
 
     @property
     def selected_id(self) -> str | None:
-        """The HSM of the selected finding, or its cluster."""
+        """Return the HSM of the selected finding, or its cluster."""
         if self.problem and self.problem.hsms:
             return self.problem.hsms[0]
         if self.cluster:
@@ -60,7 +60,7 @@ class AttentionScreen(OverallScreen):
 
     @property
     def data_time(self) -> datetime | None:
-        """When the findings were read."""
+        """Return when the findings were read."""
         return self.fleet.status_read_at
 
     def show(self) -> None:
@@ -72,7 +72,7 @@ class AttentionScreen(OverallScreen):
         show_problems(self.problems, problems, columns)
 
     def describe(self, width: int) -> Description | None:
-        """The selected finding in full."""
+        """Describe the selected finding in full."""
         problem = self.problems.current
         if problem:
             return (problem.brief or "finding", problem_lines((problem,), width))

@@ -95,17 +95,17 @@ class BackupsScreen(ClusterBaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the selected backup."""
+        """Return the id of the selected backup."""
         return self.backups.current.backup_id if self.backups.current else None
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line: those that fit the selected backup."""
+        """Return the commands in the key line: those that fit the selected backup."""
         commands = (RESTORE, UNDELETE, COPY, DRILL, DELETE, FILTER)
         return tuple(command for command in commands if not self.why_unfit(command))
 
     def why_unfit(self, command: UiCommand) -> str:
-        """Only a deleted backup can be undeleted, and only a READY one be used."""
+        """Say why a command does not fit: only a deleted backup can be undeleted, and only a READY one be used."""
         backup = self.backups.current
         if backup is None or command not in FORMS:
             return ""
@@ -129,7 +129,7 @@ class BackupsScreen(ClusterBaseScreen):
         self.update_header()
 
     def body(self) -> ComposeResult:
-        """The verdict, the list with its details, and the calendar."""
+        """Lay out the verdict, the list with its details, and the calendar."""
         yield from super().body()
         yield Panel("Days with a backup", self._calendar, note="■ ready   · none", id="calendar", classes="fitted")
 

@@ -116,33 +116,33 @@ class ClientsScreen(BaseScreen):
 
     @property
     def cluster(self) -> Cluster | None:
-        """The cluster of the selected host; else the last one shown, or the only one."""
+        """Return the cluster of the selected host; else the last one shown, or the only one."""
         if self.hosts.current and self.hosts.current.cluster:
             return self.hosts.current.cluster
         return self.hsmctl_app.last_cluster or super().cluster
 
     @property
     def selected_id(self) -> str | None:
-        """The name of the selected host."""
+        """Return the name of the selected host."""
         if self.hosts.current:
             return self.hosts.current.name
         return None
 
     @property
     def selected_fix(self) -> Fix:
-        """The next step for the selected host."""
+        """Return the next step for the selected host."""
         if self.hosts.current:
             return self.hosts.current.fix
         return NO_FIX
 
     @property
     def data_time(self) -> datetime | None:
-        """When the last host answered."""
+        """Return when the last host answered."""
         return self._readings.at
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         if self.hosts.current is None:
             return (ADD,)
         every_command = (ADD, CHECK_HOSTS, TEST, CONFIGURE, REMOVE, SHELL, DESCRIBE)

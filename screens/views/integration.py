@@ -106,7 +106,7 @@ class IntegrationScreen(BaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The first fix for the selected integration, else its name."""
+        """Return the first fix for the selected integration, else its name."""
         checked = self.integrations.current
         if checked:
             return next((finding.fix for finding in checked.worst_first if finding.fix), checked.name)
@@ -114,7 +114,7 @@ class IntegrationScreen(BaseScreen):
 
     @property
     def detail_title(self) -> str:
-        """The selected integration."""
+        """Return the selected integration."""
         checked = self.integrations.current
         if checked:
             return checked.name or checked.host
@@ -122,7 +122,7 @@ class IntegrationScreen(BaseScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """The fix of the worst finding of the selected integration that has one."""
+        """Return the fix of the worst finding of the selected integration that has one."""
         if checked := self.integrations.current:
             for finding in checked.worst_first:
                 if finding.fix:
@@ -170,7 +170,7 @@ class IntegrationScreen(BaseScreen):
 
 
 def _verdict(checked: Sequence[CheckedIntegration], width: int) -> list[Spans]:
-    """`checked` is sorted, worst first."""
+    """Return the verdict on the integrations; `checked` is sorted, worst first."""
     if not checked:
         return verdict_lines(Mark.UNPROVEN, "not used", "No integrations on the client hosts", width)
     level = worst(checked[0].findings)

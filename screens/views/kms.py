@@ -64,12 +64,12 @@ class KmsLine:
 
     @property
     def name(self) -> str:
-        """Its name."""
+        """Return its name."""
         return self.key or self.store
 
 
 def kms_lines(stores: Sequence[KeyStore], entries: Sequence[KmsKeyEntry]) -> Iterator[KmsLine]:
-    """The rows, with failed key stores first."""
+    """Yield the rows, with failed key stores first."""
     keys = [_key_line(entry, entry.key) for entry in entries if entry.key]
     for store in sorted(stores, key=lambda store: (store.state != FAILED, store.name)):
         yield _store_line(store)
@@ -208,17 +208,17 @@ class KmsScreen(BaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the selected key store, or the ARN of the key."""
+        """Return the id of the selected key store, or the ARN of the key."""
         return self.lines.current.identity if self.lines.current else None
 
     @property
     def detail_title(self) -> str:
-        """The name of the selected key store or key."""
+        """Return the name of the selected key store or key."""
         return self.lines.current.name if self.lines.current else "Details"
 
     @property
     def selected_fix(self) -> Fix:
-        """The fix of the selected key store or key."""
+        """Return the fix of the selected key store or key."""
         line = self.lines.current
         if line:
             return Fix.of_hint(line.fix)
@@ -238,7 +238,7 @@ class KmsScreen(BaseScreen):
         return [((f"  {values[name][0]}", TextRole.STRONG),) for name in ("store", "kms_key") if name in values]
 
     async def _ask(self) -> KmsKeyList:
-        """Key stores are shown first, because keys take longer and need more rights."""
+        """Read and show the key stores before the keys, which take longer and need more rights."""
         connection = self.session.connection
         epoch = self.session.epoch
         self._stores = await call(lambda: connection.use(AwsKeyStores).all(), seconds=SECONDS)

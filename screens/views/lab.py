@@ -243,7 +243,7 @@ class LabScreen(BaseScreen):
 
     @property
     def cluster(self) -> Cluster | None:
-        """The cluster of the selected HSM."""
+        """Return the cluster of the selected HSM."""
         node = self.nodes.current
         if node:
             return self.session.fleet.cluster(node.cluster_id)
@@ -251,16 +251,16 @@ class LabScreen(BaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the selected HSM."""
+        """Return the id of the selected HSM."""
         return self.nodes.current.hsm_id if self.nodes.current else None
 
     @property
     def detail_title(self) -> str:
-        """The same for all HSMs."""
+        """Return the title of the details, which is the same for all HSMs."""
         return "Lab"
 
     def body(self) -> ComposeResult:
-        """The verdict, the HSMs, and the lab with its faults beside those that can be injected."""
+        """Lay out the verdict, the HSMs, and the lab with its faults beside those that can be injected."""
         self.list_panel.entitle("HSM processes")
         yield from (self.verdict, self.list_panel)
         yield Area(self.detail_panel, Panel("Try", self._kinds, id="kinds"), id="below")
@@ -283,7 +283,7 @@ class LabScreen(BaseScreen):
         return super().cluster_values(form)
 
     def describe(self, width: int) -> Description | None:
-        """The lab's folder, address and options, and all kinds of faults."""
+        """Describe the lab's folder, address and options, and all kinds of faults."""
         if self.own.value is None:
             return None
         status = self.own.value.status
@@ -399,7 +399,7 @@ class LabScreen(BaseScreen):
         self._kinds.draw(partial(fault_kind_lines, world))
 
     def _detail(self, room: Size) -> list[Spans]:
-        """The lab with its active faults, and the messages of the scenario."""
+        """Describe the lab with its active faults, and the messages of the scenario."""
         world = self.own.value
         if world is None:
             return []

@@ -54,12 +54,12 @@ class Record:
 
     @property
     def kind(self) -> str:
-        """The kind of record."""
+        """Return the kind of record."""
         return str(self.fields.get("kind", ""))
 
     @property
     def at(self) -> datetime | None:
-        """The time of the record."""
+        """Return the time of the record."""
         try:
             return datetime.fromisoformat(str(self.fields.get("at")))
         except ValueError:
@@ -67,25 +67,25 @@ class Record:
 
     @property
     def operation(self) -> str:
-        """The id of the operation; empty if there is none."""
+        """Return the id of the operation; empty if there is none."""
         return str(self.fields.get("operation") or "")
 
     @property
     def caller(self) -> str:
-        """The AWS caller in full, or the user on this machine."""
+        """Return the AWS caller in full, or the user on this machine."""
         person = self.fields.get("sudo_user") or self.fields.get("os_user")
         return str(self.fields.get("caller") or self.started.get("caller") or person or "")
 
     @property
     def mark(self) -> Mark | None:
-        """The symbol of a failure or of an abandoned operation; None otherwise."""
+        """Return the symbol of a failure or of an abandoned operation; None otherwise."""
         if self.fields.get("error") or self.kind.endswith(_FAILURE_ENDINGS):
             return Mark.BAD
         return Mark.UNPROVEN if self.kind.endswith("-abandoned") else None
 
     @property
     def what(self) -> str:
-        """The operation, its step, or the fields of the record."""
+        """Return the operation, its step, or the fields of the record."""
         words = []
         hidden = set(_HIDDEN_FIELDS)
         if subject := self._step or self._title:
@@ -96,7 +96,7 @@ class Record:
 
     @property
     def steps(self) -> Sequence[str]:
-        """Descriptions of all steps of the operation."""
+        """Return the descriptions of all steps of the operation."""
         return [str(step.get("says")) for step in _plan(self.started).get("steps", ())]
 
     @property
@@ -105,7 +105,7 @@ class Record:
 
     @property
     def _step(self) -> str:
-        """Number and description of the step."""
+        """Return the number and description of the step."""
         number = self.fields.get("number")
         steps = self.steps
         if isinstance(number, int) and 0 < number <= len(steps):
@@ -129,7 +129,7 @@ class LogScreen(BaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the operation."""
+        """Return the id of the operation."""
         record = self.records.current
         if record and "operation" in record.fields:
             return str(record.fields["operation"])
@@ -165,7 +165,7 @@ class LogScreen(BaseScreen):
         return verdict_lines(Mark.REPORTED, "no failures", says, width, note)
 
     def describe(self, width: int) -> Description | None:
-        """All fields of the record."""
+        """Describe all fields of the record."""
         record = self.records.current
         if record is None:
             return super().describe(width)

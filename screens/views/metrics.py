@@ -50,7 +50,7 @@ class AlertCondition:
 
     @property
     def mark(self) -> Mark:
-        """Its symbol."""
+        """Return its symbol."""
         if any(finding.severity is StatusSeverity.CRITICAL for _, finding in self.met):
             return Mark.BAD
         if self.met:
@@ -61,7 +61,7 @@ class AlertCondition:
 
     @property
     def state(self) -> str:
-        """Whether the condition is met."""
+        """Return whether the condition is met."""
         if self.met:
             return counted(len(self.met), "finding")
         if self.unknown:
@@ -101,12 +101,12 @@ class MetricsScreen(BaseScreen):
 
     @property
     def data_time(self) -> datetime | None:
-        """When the status was read."""
+        """Return when the status was read."""
         return self.fleet.status_read_at
 
     @property
     def selected_id(self) -> str | None:
-        """The name of the selected alert."""
+        """Return the name of the selected alert."""
         return self.alerts.current.alert.name if self.alerts.current else None
 
     def show(self) -> None:

@@ -58,24 +58,24 @@ class OperationEntry:
 
     @property
     def known_as(self) -> str:
-        """The id in the journal; a dash if there is none yet."""
+        """Return the id in the journal; a dash if there is none yet."""
         if self.run is not None:
             return self.run.operation_id or "–"
         return self.operation_id
 
     @property
     def running(self) -> bool:
-        """Whether it is running."""
+        """Return whether it is running."""
         return bool(self.elsewhere) or (self.run is not None and self.run.running)
 
     @property
     def interrupted(self) -> bool:
-        """Whether it was interrupted: not finished, and not running."""
+        """Return whether it was interrupted: not finished, and not running."""
         return not self.running and self.journaled is not None and self.journaled.state is OperationState.OPEN
 
     @property
     def mark(self) -> Mark:
-        """The symbol of its state."""
+        """Return the symbol of its state."""
         if self.running:
             return Mark.PENDING
         if self.journaled is not None:
@@ -88,7 +88,7 @@ class OperationEntry:
 
     @property
     def state(self) -> str:
-        """Its state in one word."""
+        """Return its state in one word."""
         if self.running:
             return "running"
         if self.journaled is not None:
@@ -101,7 +101,7 @@ class OperationEntry:
 
     @property
     def began(self) -> datetime | None:
-        """When it was started."""
+        """Return when it was started."""
         if self.run:
             return self.run.began
         if self.journaled:
@@ -126,7 +126,7 @@ class OperationEntry:
 
     @property
     def error(self) -> str:
-        """What went wrong; empty if nothing did."""
+        """Return what went wrong; empty if nothing did."""
         if self.run is not None and self.run.error is not None:
             if self.run.error.hint:
                 return f"{self.run.error} · {self.run.error.hint}"
@@ -137,7 +137,7 @@ class OperationEntry:
 
     @property
     def done(self) -> int:
-        """Number of finished steps."""
+        """Return the number of finished steps."""
         if self.run is not None:
             return self.run.done
         steps = self.journaled.steps if self.journaled else ()
@@ -304,7 +304,7 @@ class OperationScreen(BaseScreen):
 
     @property
     def current(self) -> Operation | None:
-        """The selected operation, if it is interrupted."""
+        """Return the selected operation, if it is interrupted."""
         entry = self.operations.current
         if entry is not None and entry.interrupted:
             return entry.journaled
@@ -312,14 +312,14 @@ class OperationScreen(BaseScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Resuming is offered while an interrupted operation is selected."""
+        """Return the commands in the key line, which include resuming while an interrupted operation is selected."""
         if self.current:
             return (FIX._replace(label="resume"), ABANDON, *self.main_commands)
         return self.main_commands
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the selected operation."""
+        """Return the id of the selected operation."""
         entry = self.operations.current
         if entry is None or entry.result:
             return None
@@ -327,7 +327,7 @@ class OperationScreen(BaseScreen):
 
     @property
     def detail_title(self) -> str:
-        """What the selected operation does; its id is among the details."""
+        """Return what the selected operation does; its id is among the details."""
         entry = self.operations.current
         if entry is None:
             return super().detail_title
@@ -335,7 +335,7 @@ class OperationScreen(BaseScreen):
 
     @property
     def data_time(self) -> datetime | None:
-        """When the list was read."""
+        """Return when the list was read."""
         return self._at
 
     def on_mount(self) -> None:
@@ -387,7 +387,7 @@ class OperationScreen(BaseScreen):
         self.show()
 
     def _operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
-        """All operations, and by id where those run that this process does not run."""
+        """Return all operations, and by id where those run that this process does not run."""
         service = self.session.connection.operations
         operations = service.all()
         return operations, {
@@ -575,7 +575,7 @@ class OperationScreen(BaseScreen):
 
 
 def _left_lines(things: Sequence[LeftBehind], width: int) -> list[Spans]:
-    """Commands are indented most, and stand out."""
+    """Format what an operation leaves behind, so that the commands stand out."""
     lines: list[Spans] = []
     for text in left_behind_lines(things):
         text_role = TextRole.ACCENT if text.startswith("    ") else TextRole.PLAIN

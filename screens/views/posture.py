@@ -41,7 +41,7 @@ _WORDS = {PostureOutcome.BROKEN: "failed", PostureOutcome.KEPT: "passed", Postur
 
 
 def mark_of(result: PostureResult) -> Mark:
-    """The mark of a rule's result, as in `hsmctl posture check`."""
+    """Return the mark of a rule's result, as in `hsmctl posture check`."""
     return result.outcome.mark_for(result.severity)
 
 
@@ -95,7 +95,7 @@ class PostureScreen(ClusterBaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The next command for the selected rule, else its id."""
+        """Return the next command for the selected rule, else its id."""
         result = self.rules.current
         if result:
             return next(_fixes(result), result.rule.rule_id)
@@ -103,12 +103,12 @@ class PostureScreen(ClusterBaseScreen):
 
     @property
     def detail_title(self) -> str:
-        """The id of the selected rule."""
+        """Return the id of the selected rule."""
         return self.rules.current.rule.rule_id if self.rules.current else "Details"
 
     @property
     def selected_fix(self) -> Fix:
-        """The fix of the selected rule."""
+        """Return the fix of the selected rule."""
         result = self.rules.current
         if result:
             return Fix.of_hint(next(_fixes(result), ""))
@@ -119,7 +119,7 @@ class PostureScreen(ClusterBaseScreen):
         return await call(lambda: self.session.connection.use(PostureChecks).check(options), seconds=2 * SECONDS)
 
     def _detail(self, room: Size) -> list[Spans]:
-        """What was seen, why it matters, and the next commands."""
+        """Describe what was seen, why it matters, and the next commands."""
         result = self.rules.current
         width = room.width
         if result is None:

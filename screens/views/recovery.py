@@ -123,12 +123,12 @@ class RecoveryScreen(ClusterBaseScreen):
 
     @property
     def data_time(self) -> datetime | None:
-        """When the oldest part was read."""
+        """Return when the oldest part was read."""
         return min(self._times.values(), default=None)
 
     @property
     def selected_id(self) -> str | None:
-        """The next command for the selected statement, else its text."""
+        """Return the next command for the selected statement, else its text."""
         row = self.rows.current
         if row:
             return row.finding.fix or row.finding.says
@@ -136,14 +136,14 @@ class RecoveryScreen(ClusterBaseScreen):
 
     @property
     def detail_title(self) -> str:
-        """What the selected statement is about."""
+        """Return what the selected statement is about."""
         if self.rows.current:
             return self.rows.current.about or "Details"
         return "Details"
 
     @property
     def selected_fix(self) -> Fix:
-        """The fix of the selected statement."""
+        """Return the fix of the selected statement."""
         row = self.rows.current
         if row:
             return Fix.of_hint(row.finding.fix)

@@ -67,22 +67,22 @@ class TeamScreen(BaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The target of the selected lock."""
+        """Return the target of the selected lock."""
         return self.locks.current.target if self.locks.current else None
 
     @property
     def detail_title(self) -> str:
-        """The same for all locks."""
+        """Return the title of the details, which is the same for all locks."""
         return "Shared state"
 
     def form_values(self, form: Form) -> FieldValues | None:
-        """The selected lock."""
+        """Return the selected lock."""
         if self.selected_id and form.field("target"):
             return {"target": (self.selected_id,)}
         return {}
 
     def describe(self, width: int) -> Description | None:
-        """The error, or all details."""
+        """Describe the error, or all details."""
         error = self.own.error or self._error
         if error:
             return error_details(error)

@@ -72,31 +72,31 @@ class TokensScreen(OverallScreen):
 
     @property
     def token(self) -> ShownToken | None:
-        """The selected token."""
+        """Return the selected token."""
         return self.tokens.current
 
     @property
     def cluster(self) -> Cluster | None:
-        """The cluster that the selected token belongs to."""
+        """Return the cluster that the selected token belongs to."""
         if self.token:
             return self.token.cluster
         return None
 
     @property
     def selected_id(self) -> str | None:
-        """The name of the selected token."""
+        """Return the name of the selected token."""
         if self.token:
             return self.token.name
         return None
 
     @property
     def data_time(self) -> datetime | None:
-        """When the last token answered."""
+        """Return when the last token answered."""
         return self._facts.at
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         if self.token is None:
             return ()
         return OPEN._replace(label="keys"), _COMPARE_ALL, _MECHANISMS, _TEST, DESCRIBE, FILTER
@@ -172,7 +172,7 @@ class TokensScreen(OverallScreen):
             return Mark.PENDING, "reading"
         return Mark.UNPROVEN, "not read; enter asks for its PIN"
 
-    def _known(self, token: ShownToken) -> TokenFacts | None:
+    def _facts_of(self, token: ShownToken) -> TokenFacts | None:
         return value_or(self._facts.outcomes.get(token.identity), None)
 
     def _columns(self, sessions: SessionGroup) -> list[TableColumn[ShownToken]]:
@@ -180,12 +180,12 @@ class TokensScreen(OverallScreen):
             return sign(self._status(token)[0]), (f" {token.name}", TextRole.STRONG)
 
         def model(token: ShownToken) -> str:
-            if facts := self._known(token):
+            if facts := self._facts_of(token):
                 return facts.model
             return "–"
 
         def serial(token: ShownToken) -> str:
-            if facts := self._known(token):
+            if facts := self._facts_of(token):
                 return facts.serial
             return token.entry.serial or "–"
 
@@ -239,7 +239,7 @@ class TokensScreen(OverallScreen):
         outcome = self._facts.outcomes.get(token.identity)
         if isinstance(outcome, Failed):
             lines += finding_lines(Mark.UNREADABLE, str(outcome.error), error_hint(outcome.error), room.width)
-        if facts := self._known(token):
+        if facts := self._facts_of(token):
             lines += section("Token", _reported_facts(facts), room.width)
         lines += section("Configuration", _configured_facts(token), room.width)
         return [*lines, keycap("enter", "Open its keys")]

@@ -253,12 +253,12 @@ class UserScreen(ClusterBaseScreen):
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Not after a login was refused or a password was not entered."""
+        """Reload unasked, unless a login was refused or a password was not entered."""
         return not isinstance(self.own.error, Denied | UsageError)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         commands = (CREATE, DELETE, DESCRIBE, FILTER)
         if self.selected_fix:
             return FIX, *commands
@@ -276,11 +276,11 @@ class UserScreen(ClusterBaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The name of the selected user."""
+        """Return the name of the selected user."""
         return self.users.current.name if self.users.current else None
 
     def body(self) -> ComposeResult:
-        """The verdict, the users, and below them the selected one beside the quorum."""
+        """Lay out the verdict, the users, and below them the selected one beside the quorum."""
         self.list_panel.entitle("Users")
         self._quorum.draw(self._wrapped_quorum)
         yield from (self.verdict, self.list_panel)
@@ -307,7 +307,7 @@ class UserScreen(ClusterBaseScreen):
             self._quorum.update()
 
     def describe(self, width: int) -> Description | None:
-        """All details of the selected user and the quorum, or the error."""
+        """Describe all details of the selected user and the quorum, or the error."""
         user = self.users.current
         if user is None:
             return super().describe(width)
@@ -394,7 +394,7 @@ class UserScreen(ClusterBaseScreen):
         return [part for line in self._quorum_part() for part in wrap_spans(line, room.width)]
 
     def _quorum_part(self) -> Iterator[Spans]:
-        """Running changes, the approval file, open tokens, needed approvals, and approvers."""
+        """Yield the running changes, the approval file, open tokens, needed approvals, and approvers."""
         listing = self.own.value
         now = self.session.connection.clock.now()
         yield from change_lines(self.fleet.runs, self.cluster)

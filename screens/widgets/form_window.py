@@ -70,7 +70,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         allowed: Callable[[], Awaitable[bool]] | None = None,
         note: str = "",
     ) -> None:
-        """`filled` are the values that the screen knows and `typed` the first ones; `layout` says what is asked.
+        """Prepare the form; the screen knows `filled`, `typed` are the first values, `layout` says what is asked.
 
         `run` is called on a thread, if `allowed` agrees. `begin` are options before the noun in the shell command;
         `about` is shown above the fields. `at_once` runs the command without waiting for a key; `refused` is the error
@@ -106,12 +106,12 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
 
     @property
     def controls(self) -> Mapping[str, Control]:
-        """The inputs by the names of their fields."""
+        """Return the inputs by the names of their fields."""
         return self._fields.controls
 
     @property
     def filled(self) -> FieldValues:
-        """The values now.
+        """Return the current values of the form.
 
         Raises:
             UsageError: a quotation mark is not closed.
@@ -120,11 +120,11 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
 
     @property
     def entered(self) -> FieldValues:
-        """What the fields hold, to open the form with again."""
+        """Return what the fields hold, to open the form with again."""
         return self._fields.entered
 
     def compose(self) -> ComposeResult:
-        """Description and fields; below them, always in sight, help, the shell command and two buttons."""
+        """Lay out description and fields; below them, always in sight, help, the shell command and two buttons."""
         self.set_class(self.app.size.height < SHORT[-1][0], "-short")  # the first frame comes before the breakpoints
         with self._frame:
             yield Static(content([((self._fields.form.help, TextRole.PLAIN),), *self._about]), classes="about")
@@ -188,7 +188,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             self.remove_class(COVER, update=False)
 
     @on(FieldList.Changed)
-    def _changed(self, event: FieldList.Changed) -> None:
+    def _redraw_after_change(self, event: FieldList.Changed) -> None:
         if event.edited and self._warned_of_discarding:
             self._warned_of_discarding = False
             self._message.display = False
@@ -205,15 +205,15 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         self._draw()
 
     @on(FieldList.Finished)
-    def _finished(self) -> None:
+    def _focus_run_button(self) -> None:
         self.set_focus(self._run_button)
 
     @on(Button.Pressed, "#cancel")
-    def _cancelled(self) -> None:
+    def _cancel_form(self) -> None:
         self.dismiss(self._pending_answer)
 
     @on(Button.Pressed, "#apply")
-    def _sent(self) -> None:
+    def _send_form(self) -> None:
         self.action_send()
 
     def _show_message(self, mark: Mark, text: str) -> None:

@@ -39,13 +39,13 @@ class QuitWindow(Window[bool]):
     ]
 
     def __init__(self, runs: Sequence[tuple[RunningChange, Context]], commands: Sequence[str]) -> None:
-        """`runs` are running operations with their contexts, `commands` those without an answer yet."""
+        """Prepare the window; `runs` are operations with their contexts, `commands` those without an answer yet."""
         super().__init__()
         self._runs = tuple(runs)
         self._commands = tuple(commands)
 
     def compose(self) -> ComposeResult:
-        """Running changes, what will happen to them, and two buttons."""
+        """Lay out running changes, what will happen to them, and two buttons."""
         title = f"{counted(len(self._runs) + len(self._commands), 'change')} still running"
         stay = Button("Stay", id="cancel", compact=True)
         leave = Button("Quit", "error", id="apply", compact=True)

@@ -50,7 +50,7 @@ def change_lines(runs: Sequence[RunningChange], cluster: Cluster) -> Iterator[Sp
 
 
 def _chain(name: str, *links: tuple[str, str | None] | str) -> Iterator[Spans]:
-    """One chain. Only the name of the root is shown, because AWS does not provide the root."""
+    """Yield one chain. Only the name of the root is shown, because AWS does not provide the root."""
     spans: list[Span] = [(f" {name:<7}", TextRole.MUTED)]
     for index, link in enumerate(links):
         if index:

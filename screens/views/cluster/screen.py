@@ -91,14 +91,14 @@ class ClusterScreen(ClusterBaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the selected HSM."""
+        """Return the id of the selected HSM."""
         if self.hsms.current:
             return self.hsms.current.hsm_id
         return self._cluster.cluster_id
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         if needs_initialization(self):
             return (INITIALIZATION, ADD, DESCRIBE)
         if self.problem:
@@ -107,13 +107,13 @@ class ClusterScreen(ClusterBaseScreen):
 
     @property
     def problem(self) -> Problem | None:
-        """The worst problem of the selected HSM, or else of the cluster."""
+        """Return the worst problem of the selected HSM, or else of the cluster."""
         return next(
             (problem for problem in self.cluster_problems() if self.selected_id in problem.hsms), super().problem
         )
 
     def body(self) -> ComposeResult:
-        """The verdict, the HSMs, the selected one beside the cluster, and the load."""
+        """Lay out the verdict, the HSMs, the selected one beside the cluster, and the load."""
         self.list_panel.entitle("HSMs")
         yield from (self.verdict, self.list_panel)
         yield Area(self.detail_panel, Panel("Cluster", self._facts, id="cluster"), id="below")
@@ -142,7 +142,7 @@ class ClusterScreen(ClusterBaseScreen):
         self.detail.update()
 
     def describe(self, width: int) -> Description | None:
-        """What is wrong with the selected HSM, its facts, and those of the cluster."""
+        """Describe what is wrong with the selected HSM, its facts, and those of the cluster."""
         if self.hsms.current:
             title = self.hsms.current.hsm_id
         else:
@@ -209,7 +209,7 @@ class ClusterScreen(ClusterBaseScreen):
             return TableColumn(heading=(title,), text=text, width=width, align_right=True, from_width=from_width)
 
         def keys(figures: HsmFigures) -> int | None:
-            """The count of a check that read the HSM is newer than CloudWatch's."""
+            """Return an HSM's key count; that of a check that read the HSM is newer than CloudWatch's."""
             reading = self.fleet.check(self.cluster).reading(figures.hsm_id)
             if reading and isinstance(reading.outcome, Ok) and reading.outcome.value:
                 listing = reading.outcome.value

@@ -78,7 +78,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._keys = Static(id="keys")
 
     def compose(self) -> ComposeResult:
-        """What was found, the open question, and the keys."""
+        """Lay out what was found, the open question, and the keys."""
         yield Panel("Connect to AWS", self._transcript, self._typed, note="as hsmctl config setup")
         yield self._keys
 
@@ -94,7 +94,7 @@ class SetupScreen(Screen[str | HsmctlError]):
             self._answer.set_result(None)
 
     def ask(self, question: Question) -> str:
-        """Runs on the service's thread."""
+        """Show a question and wait for its answer. This runs on the service's thread."""
         self._answer = Future()
         typed = None
         if not self._has_closed and self.post_message(_Asked(question)):
@@ -104,7 +104,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         return typed
 
     def tell(self, mark: Mark, text: str, fix: str = "") -> None:
-        """Runs on the service's thread."""
+        """Show a message. This runs on the service's thread."""
         self.post_message(_Told(mark, text, fix))
 
     def action_submit(self) -> None:
@@ -155,7 +155,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._draw()
 
     def _save_without_sign_in(self) -> str | HsmctlError:
-        """The screens of the context then show what AWS answers, and try again."""
+        """Save the context without signing in; its screens then show what AWS answers, and try again."""
         flags = self._wanted.flags
         environ = self._command.environ
         try:
@@ -176,7 +176,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._context_name = connection.context.name
 
     def _connect(self, settings: Settings) -> Connection:
-        """A profile that may ask at the terminal signs in while the screen is put aside."""
+        """Connect to AWS. A profile that may ask at the terminal signs in while the screen is put aside."""
         connection = self._command.connected(settings)
         if self._wanted.prompts:
             suspension = ExitStack()
@@ -202,7 +202,7 @@ class SetupScreen(Screen[str | HsmctlError]):
         self._keys.update(key_line(keys))
 
     def _lines(self, room: Size) -> list[Spans]:
-        """The last lines that fit, unless the user has scrolled."""
+        """Return the last lines that fit, unless the user has scrolled."""
         lines = [line for result in self._results for line in _result_lines(*result, room.width)]
         if self._question is not None:
             question_at = len(lines)

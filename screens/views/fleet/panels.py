@@ -70,7 +70,7 @@ class FleetPanels:
         return lines
 
     def _zones(self) -> list[Spans]:
-        """A symbol for each HSM."""
+        """Return a symbol for each HSM."""
         count = counted(sum(len(cluster.hsms) for cluster in self.clusters), "HSM")
         head = (
             (" HSMs by zone", TextRole.HEADING),
@@ -134,7 +134,7 @@ class FleetPanels:
             yield from self._by_hsm(status.cluster, session_peaks(status.cluster, facts.sessions.value))
 
     def _by_hsm(self, cluster: Cluster, usages: Sequence[HsmUsage]) -> list[PanelRow]:
-        """A row for each HSM; with several clusters, only for the worst of each."""
+        """Return a row for each HSM; with several clusters, only for the worst of each."""
         rows = []
         for usage in usages:
             if usage.count is None:

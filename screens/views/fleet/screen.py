@@ -68,7 +68,7 @@ class FleetScreen(OverallScreen):
 
     @property
     def cluster(self) -> Cluster | None:
-        """The selected cluster, or the cluster of the selected problem."""
+        """Return the selected cluster, or the cluster of the selected problem."""
         if self._selected_problem:
             return self._selected_problem.cluster
         if isinstance(self.clusters.current, ShownToken):
@@ -77,14 +77,14 @@ class FleetScreen(OverallScreen):
 
     @property
     def token(self) -> ShownToken | None:
-        """The selected token."""
+        """Return the selected token."""
         if isinstance(self.clusters.current, ShownToken) and not self._selected_problem:
             return self.clusters.current
         return None
 
     @property
     def problem(self) -> Problem | None:
-        """The selected problem, or the worst of the selected cluster."""
+        """Return the selected problem, or the worst of the selected cluster."""
         return self._selected_problem or next(iter(self.cluster_problems()), None)
 
     @property
@@ -95,14 +95,14 @@ class FleetScreen(OverallScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the selected cluster, or the name of the selected token."""
+        """Return the id of the selected cluster, or the name of the selected token."""
         if self.token:
             return self.token.name
         return self.cluster.cluster_id if self.cluster else None
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         if self.token:
             return OPEN._replace(label="keys"), NEW, FILTER, MORE
         if not self._sessions.uses_aws:
@@ -122,7 +122,7 @@ class FleetScreen(OverallScreen):
         return OPEN, first, NEW, FILTER, MORE
 
     def body(self) -> ComposeResult:
-        """The verdict and the clusters, which is all that the first frame shows."""
+        """Lay out the verdict and the clusters, which is all that the first frame shows."""
         yield self.verdict
         yield self.list_panel
 
@@ -196,7 +196,7 @@ class FleetScreen(OverallScreen):
         self.clusters.redraw()
 
     def describe(self, width: int) -> Description | None:
-        """The error of the selected problem, or the cluster."""
+        """Describe the error of the selected problem, or the cluster."""
         from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, error_details, problem_lines
 
         problem = self._selected_problem

@@ -126,44 +126,44 @@ class HsmScreen(ClusterBaseScreen):
 
     @property
     def hsm(self) -> Hsm | None:
-        """The HSM as last seen; None if it is gone."""
+        """Return the HSM as last seen; None if it is gone."""
         return next((hsm for hsm in self.cluster.hsms if hsm.hsm_id == self._hsm_id), None)
 
     @property
     def selected_id(self) -> str:
-        """The id of the HSM."""
+        """Return the id of the HSM."""
         return self._hsm_id
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """The cluster and the HSM."""
+        """Return the cluster and the HSM."""
         return (super().crumbs[0], (self._hsm_id, HSM))
 
     @property
     def location(self) -> Location:
-        """What leads back to this HSM."""
+        """Return what leads back to this HSM."""
         return Location(self.noun, self.cluster, self._hsm_id)
 
     @property
     def data_time(self) -> datetime | None:
-        """When the metrics were read."""
+        """Return when the metrics were read."""
         return self._history.until if isinstance(self._history, HsmHistory) else None
 
     @property
     def problem(self) -> Problem | None:
-        """The HSM's worst problem."""
+        """Return the HSM's worst problem."""
         return next((problem for problem in self.cluster_problems() if self._hsm_id in problem.hsms), None)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         commands = (CHECK, REPLACE, REMOVE, SESSIONS, SINCE)
         if self.problem:
             return FIX, *commands
         return commands
 
     def body(self) -> ComposeResult:
-        """The verdict, keys and sessions beside those of the peers, and the audit log beside the details."""
+        """Lay out the verdict, keys and sessions beside those of the peers, and the audit log beside the details."""
         yield self.verdict
         peers = Panel("Peers", self._peers, id="peers")
         yield Area(*self._plots.values(), peers, id="measures", classes="row")
@@ -196,7 +196,7 @@ class HsmScreen(ClusterBaseScreen):
             self._read_log()
 
     def describe(self, width: int) -> Description | None:
-        """What is wrong with the HSM, and its facts."""
+        """Describe what is wrong with the HSM, and its facts."""
         if self.hsm:
             return (self._hsm_id, hsm_description(self.cluster, self.hsm, self.fleet, width))
         return None

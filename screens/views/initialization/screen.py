@@ -91,7 +91,7 @@ class InitializationScreen(BaseScreen):
     reload_seconds = 30.0
 
     def __init__(self, session: ContextSession, cluster: Cluster | None) -> None:
-        """Without a cluster it shows the last new one that is unfinished, or the steps of one that is still to come."""
+        """Prepare the screen; without a cluster, for the last unfinished one, or for one that is still to come."""
         self._given_cluster = cluster
         self._last_progress: ClusterProgress | None = None
         self._error: HsmctlError | None = None
@@ -117,12 +117,12 @@ class InitializationScreen(BaseScreen):
 
     @property
     def cluster(self) -> Cluster | None:
-        """The cluster, once it exists."""
+        """Return the cluster, once it exists."""
         return self._progress.cluster or self._given_cluster
 
     @property
     def crumbs(self) -> Sequence[tuple[str, UiCommand]]:
-        """The cluster's name, once it has one."""
+        """Return the cluster's name, once it has one."""
         if self._given_cluster:
             return (cluster_name(self._given_cluster), OVERVIEW), *super().crumbs
         operation = self._progress.operation
@@ -132,18 +132,18 @@ class InitializationScreen(BaseScreen):
 
     @property
     def data_time(self) -> datetime | None:
-        """When the progress was read."""
+        """Return when the progress was read."""
         return self._last_progress.at if self._last_progress else None
 
     @property
     def selected_id(self) -> str | None:
-        """The fingerprint to compare now."""
+        """Return the fingerprint to compare now."""
         stored = self._progress.initialization
         return stored.signed_sha256 or stored.csr_sha256 or stored.cluster_id or None
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         if self._under_way:
             return OPERATION, DESCRIBE, BACK
         if self._progress.current:
@@ -151,7 +151,7 @@ class InitializationScreen(BaseScreen):
         return (OVERVIEW, KEY, BEGIN, DESCRIBE)
 
     def body(self) -> ComposeResult:
-        """The verdict, the steps with their progress, and the selected step."""
+        """Lay out the verdict, the steps with their progress, and the selected step."""
         yield self.verdict
         yield Area(Panel("Steps", self.steps, self._count, self._bar, id="list"), self._step_panel, id="wizard")
 
@@ -197,7 +197,7 @@ class InitializationScreen(BaseScreen):
             self._read()
 
     def describe(self, width: int) -> Description | None:
-        """The selected step with the transcript so far, or the error."""
+        """Describe the selected step with the transcript so far, or the error."""
         if self._error:
             return error_details(self._error)
         stage = self.steps.current or Stage.PREPARE
@@ -310,7 +310,7 @@ class InitializationScreen(BaseScreen):
 
     @property
     def _run(self) -> RunningChange | None:
-        """The last change of this cluster that was started here."""
+        """Return the last change of this cluster that was started here."""
         return next((run for run in reversed(self.fleet.runs) if self._is_of_this_cluster(run)), None)
 
     def _is_of_this_cluster(self, run: RunningChange) -> bool:
@@ -329,7 +329,7 @@ class InitializationScreen(BaseScreen):
 
     @property
     def _single_step(self) -> str:
-        """The command for the next step alone; empty where only the whole plan leads on."""
+        """Return the command for the next step alone; empty where only the whole plan leads on."""
         progress = self._progress
         if progress.open_operation or progress.interrupted or progress.status is None:
             return ""

@@ -72,7 +72,7 @@ class HopLine(NamedTuple):
 
     @property
     def passes(self) -> bool:
-        """Whether it lets both through."""
+        """Return whether it lets both through."""
         return all(hop.verdict is NetVerdict.REACHABLE for hop in (self.request, self.reply) if hop)
 
 

@@ -232,12 +232,12 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def data_time(self) -> datetime | None:
-        """When the network was read."""
+        """Return when the network was read."""
         return self._at
 
     @property
     def pair(self) -> PairResult | None:
-        """The path shown in detail: from the selected client to the chosen HSM, or its worst one."""
+        """Return the path shown in detail: from the selected client to the chosen HSM, or its worst one."""
         paths = self.matrix.current
         if paths:
             return self._reachability.shown_path(paths, self._hsm)
@@ -262,12 +262,12 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def selected_id(self) -> str | None:
-        """The id of the HSM."""
+        """Return the id of the HSM."""
         return self.pair.hsm if self.pair else None
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """The commands in the key line."""
+        """Return the commands in the key line."""
         if not self._reachability.pairs:
             return ADD_CLIENT, CLIENTS, CLIENT, _EXPOSURE
         commands = []
@@ -281,7 +281,7 @@ class NetScreen(ClusterBaseScreen):
         return *commands, ADD_CLIENT, DESCRIBE, _EXPOSURE, CLIENTS
 
     def body(self) -> ComposeResult:
-        """The verdict, clients by HSMs, a client's links, one path, and its cause and fix beside the other paths."""
+        """Lay out the verdict, clients by HSMs, a client's links, one path, its cause and fix, and other paths."""
         self.list_panel.entitle("Clients and HSMs")
         yield from (self.verdict, self.list_panel, self._links_panel, self._path_panel, self._explained)
 
@@ -298,7 +298,7 @@ class NetScreen(ClusterBaseScreen):
         self.read()
 
     def describe(self, width: int) -> Description | None:
-        """The whole path with its links, its cause and its fix, or the error."""
+        """Describe the whole path with its links, its cause and its fix, or the error."""
         pair = self.pair
         room = Size(width, 100)
         if pair is None:
@@ -548,5 +548,5 @@ def _cause_title(reachability: Reachability, fix: str) -> str:
 
 
 def _verdicts(reachability: Reachability) -> Iterator[tuple[str, str, str]]:
-    """What probe results were compared with; when it changes, they are dropped."""
+    """Return what probe results were compared with; when it changes, they are dropped."""
     return ((pair.client, pair.hsm, pair.verdict) for pair in reachability.pairs)

@@ -195,7 +195,7 @@ def capacity_lines(cluster: Cluster, status: ClusterStatus | None, width: int, *
 
 
 def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> str:
-    """Why CloudWatch's count of keys is not what the last check or the Keys view listed; empty if it is."""
+    """Return why CloudWatch's count of keys is not what the last check or the Keys view listed; empty if it is."""
     if status is None or status.facts is None:
         return ""
     meter = next(_meters(status.cluster, status))

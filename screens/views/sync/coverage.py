@@ -54,7 +54,7 @@ class Compared(NamedTuple):
 
     @property
     def identity(self) -> tuple[object, ...]:
-        """Identifies the row in the next check."""
+        """Return the value that identifies the row in the next check."""
         if self.finding:
             return self.finding.identity
         return (self.kind, self.mark, self.reference)

@@ -53,23 +53,23 @@ class TimelineRow:
 
     @property
     def last(self) -> TimelineEvent:
-        """The event, or the newest of the group."""
+        """Return the event, or the newest of the group."""
         return self.fold.members[-1]
 
     @property
     def several(self) -> bool:
-        """Whether it is a group."""
+        """Return whether it is a group."""
         return len(self.fold.members) > 1
 
     @property
     def identity(self) -> Hashable:
-        """Identifies the row in the next reading."""
+        """Return the value that identifies the row in the next reading."""
         event = self.fold.first
         return self.within, event.at, event.source, event.what, event.on, event.reference
 
     @property
     def what(self) -> str:
-        """What happened."""
+        """Return what happened."""
         if self.several:
             if self.last.failed:
                 kind = event_title(self.last)
@@ -219,17 +219,17 @@ class TimelineScreen(ClusterBaseScreen):
 
     @property
     def detail_title(self) -> str:
-        """The same for all events."""
+        """Return the title of the details, which is the same for all events."""
         return "Details"
 
     @property
     def selected_id(self) -> str | None:
-        """The event's reference at its source."""
+        """Return the event's reference at its source."""
         return self.events.current.last.reference if self.events.current else None
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Only if the period ends now."""
+        """Reload unasked only if the period ends now."""
         return not self._until
 
     def action_open(self) -> None:
