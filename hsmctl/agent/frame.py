@@ -33,7 +33,7 @@ class Malformed(Exception):
 
 
 def read_frame(read_exactly: ReadExactly, limit: int) -> dict[str, Any] | None:
-    """The next message, or None at the end of the stream. Raises Malformed for an invalid frame."""
+    """Return the next message, or None at the end of the stream. Raises Malformed for an invalid frame."""
     header = read_exactly(4)
     if not header:
         return None

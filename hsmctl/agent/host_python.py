@@ -49,7 +49,7 @@ def _find_package() -> str:
 
 
 def _installed_version() -> str:
-    """The version of the package that an import would load; empty if there is none."""
+    """Return the version of the package that an import would load; empty if there is none."""
     package = PathFinder.find_spec("pkcs11")
     if package is None or package.origin is None:
         return ""

@@ -146,7 +146,7 @@ def create_in_any_form(wanted: Template, make: Callable[[Template], T]) -> T:
 
 
 def _forms(wanted: Template) -> list[Template]:
-    """The template as it is; with the curve's identifier instead of its name; and with a bare point (PKCS#11 3.0)."""
+    """Offer the template as it is, with the curve's identifier for its name, and with a bare point (PKCS#11 3.0)."""
     from pkcs11 import Attribute
 
     named = wanted.get(Attribute.EC_PARAMS)
@@ -160,7 +160,7 @@ def _forms(wanted: Template) -> list[Template]:
 
 
 def absent_uses(session: pkcs11.Session, key_type: int | None) -> Template:
-    """Removes the uses that CloudHSM does not have for a key type: it refuses them even if they are false."""
+    """Remove the uses that CloudHSM does not have for a key type: it refuses them even if they are false."""
     from pkcs11 import Attribute
     from pkcs11.constants import DEFAULT
 
@@ -170,7 +170,7 @@ def absent_uses(session: pkcs11.Session, key_type: int | None) -> Template:
 
 
 def derived_defaults(session: pkcs11.Session, key_type: int) -> Template:
-    """As `absent_uses`, for a derived key; CloudHSM also sets its CKA_SENSITIVE itself."""
+    """Remove the `absent_uses` from a derived key, and CKA_SENSITIVE, which CloudHSM sets itself."""
     from pkcs11 import Attribute
     from pkcs11.constants import DEFAULT
 
@@ -179,7 +179,7 @@ def derived_defaults(session: pkcs11.Session, key_type: int) -> Template:
 
 
 def _without_impossible_uses(object_class: int) -> Template:
-    """Uses that a private key cannot have. python-pkcs11 puts them into every template, so they are removed."""
+    """Remove the uses that a private key cannot have, which python-pkcs11 puts into every template."""
     from pkcs11 import Attribute, ObjectClass
     from pkcs11.constants import DEFAULT
 

@@ -46,7 +46,7 @@ Try = tuple[str, str, Callable[[], bool]]
 
 
 def probe(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:  # noqa: ARG001 - an operation
-    """The result of every attempt: `ok`, `wrong`, or the return value's name."""
+    """Return the result of every attempt: `ok`, `wrong`, or the return value's name."""
     with open_session(module, session) as token:
         return {"tried": [_run_attempt(*attempt) for attempt in _attempts(module, token)]}
 

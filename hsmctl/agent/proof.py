@@ -34,7 +34,7 @@ Sleep = Callable[[float], object]
 def prove(
     module: Module, session: ModuleSession, args: Mapping[str, Any], sleep: Sleep = time.sleep
 ) -> Iterator[list[dict[str, Any]]]:
-    """Every token object as `inventory` lists it, with its proof.
+    """Yield every token object as `inventory` lists it, with its proof.
 
     Arguments: `nonce`, 32 bytes; `only`, the names of the keys that may be used, null for all; `per_second`, the
     maximum number of keys used in a second, at least one, null for no limit.
@@ -51,7 +51,7 @@ LISTINGS: Mapping[str, Listing] = {"prove": prove}
 
 
 def challenge(nonce: bytes, name: Name) -> bytes:
-    """The input for the key with this name in the run with this nonce, 32 bytes."""
+    """Return the input for the key with this name in the run with this nonce, 32 bytes."""
     object_class = name[0]
     key_id = bytes.fromhex(name[1])
     label = bytes.fromhex(name[2])
@@ -134,12 +134,12 @@ class _Prover:
         self._keyed = hmac.new(self._nonce, digestmod="sha256")
 
     def proved(self, handles: list[int]) -> list[dict[str, Any]]:
-        """The objects as they are listed, with their proofs; those that are gone are left out."""
+        """Return the objects as they are listed, with their proofs; those that are gone are left out."""
         keys = zip(handles, self._reader.each(handles))  # noqa: B905 - `strict` is newer than Python 3.9
         return [{**key, "proof": self._proof(handle, key)} for handle, key in keys if key]
 
     def _proof(self, handle: int, key: Mapping[str, Any]) -> dict[str, str]:
-        """The key's proof, the public value that others are verified with, or the reason why there is neither."""
+        """Return the key's proof, the public value that others are verified with, or why there is neither."""
         if key["class"] == _PUBLIC_KEY and key["key_type"] == _EC:
             return _proof_of("public", self._reader.values["ec_point"] or b"")
         if key["class"] == _CERTIFICATE:
@@ -156,7 +156,7 @@ class _Prover:
         return self._first_working_proof(ways, handle, key)
 
     def _first_working_proof(self, ways: Sequence[_Way], handle: int, key: Mapping[str, Any]) -> dict[str, str]:
-        """The proof by the first mechanism that the token supports."""
+        """Return the proof by the first mechanism that the token supports."""
         why = ""
         for way in ways:
             try:
@@ -186,7 +186,7 @@ class _Prover:
         return self._use_key(way.function, _Field.of(way.mechanism), handle, given)
 
     def _use_key(self, function: str, mechanism: _Field, handle: int, data: bytes) -> bytes:
-        """The output of C_Encrypt, C_Decrypt or C_Sign for one input."""
+        """Return the output of C_Encrypt, C_Decrypt or C_Sign for one input."""
         output = self._room
         length = _WORD(_ROOM)
         self._call(f"{function}Init", self._session, ctypes.byref(mechanism), handle)
@@ -230,7 +230,7 @@ def _name(key: Mapping[str, Any]) -> Name:
 
 
 def _is(key: Mapping[str, Any], attribute: str) -> bool:
-    """Whether a listed key has this attribute set."""
+    """Return whether a listed key has this attribute set."""
     return bool(key["attributes"] & BITS[attribute])
 
 
@@ -243,7 +243,7 @@ def _no_proof(reason: str) -> dict[str, str]:
 
 
 def _why_not(key: Mapping[str, Any]) -> str:
-    """Why a key cannot prove itself."""
+    """Return why a key cannot prove itself."""
     if _is(key, "always_authenticate"):
         return "it asks for the PIN at every use"
     if (key["class"], key["key_type"]) not in _WAYS:
@@ -284,7 +284,7 @@ class _Field(ctypes.Structure):
 
 
 def _session_key(value: bytes) -> ctypes.Array[_Field]:
-    """The template of an AES session key that may be wrapped."""
+    """Return the template of an AES session key that may be wrapped."""
     attributes = {
         0x000: bytes(_WORD(_SECRET)),  # CKA_CLASS
         0x001: b"\0",  # CKA_TOKEN

@@ -35,7 +35,7 @@ class _PackageMissing(Refused):
     """The operation was not begun, because python-pkcs11 cannot be used."""
 
     def reply(self, number: object) -> dict[str, object]:
-        """The error reply, which says that the package is missing."""
+        """Return the error reply, which says that the package is missing."""
         return {"id": number, "error": {"ckr": self.ckr, "what": self.what, "needs_package": True}}
 
 

@@ -57,6 +57,6 @@ class AdminAccess(Inputs):
     """The bundle file for approvals, if they are needed."""
 
     def step(self, action: str, says: str, effect: Effect = Effect.CHANGE, *step_inputs: Inputs, **texts: str) -> Step:
-        """A step that the admin runs through the client host, with the inputs of its kind beside these."""
+        """Return a step that the admin runs through the client host, with the inputs of its kind beside these."""
         inputs = {name: text for group in (self, *step_inputs) for name, text in group.stored().items()}
         return Step(action=action, says=says, effect=effect, inputs={**inputs, **texts})

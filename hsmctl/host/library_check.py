@@ -93,7 +93,7 @@ class LibraryCheck:
         self._passed: dict[tuple[str, str], tuple[float, LibrarySetup]] = {}
 
     def check(self, replica: Replica, deadline: float) -> LibrarySetup:
-        """How the library of a token is configured for its cluster.
+        """Return how the library of a token is configured for its cluster.
 
         Raises:
             Unreachable: the library does not serve the cluster; another token may serve it.
@@ -228,7 +228,7 @@ class LibraryCheck:
 
 
 def _setup(replica: Replica, installation: _Installation, cluster: Cluster | None) -> LibrarySetup:
-    """What a configuration that has passed means for the token. Another library may not read it."""
+    """Return what a configuration that has passed means for the token. Another library may not read it."""
     configuration = installation.configuration
     entry = configuration.of(_cluster_id(replica)) if configuration else None
     if configuration is None or entry is None or not is_cloudhsm_library(_host_and_module(replica)[1].path):
@@ -260,7 +260,7 @@ def _host_and_module(replica: Replica) -> tuple[str, ModuleAddress]:
 
 
 def _usable_configuration(replica: Replica, installation: _Installation) -> ClientConfiguration:
-    """The configuration of an installed library.
+    """Return the configuration of an installed library.
 
     Raises:
         NoLibrary: there is none.

@@ -122,7 +122,7 @@ class AllKeyListings(Service):
         return within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
 
     def count(self, listing: Listing) -> KeyCount:
-        """AWS's count, if the token has told none and the context reaches AWS."""
+        """Return AWS's count, if the token has told none and the context reaches AWS."""
         if listing.inventory.total is None and not has_only_tokens(self.context):
             with suppress(HsmctlError):
                 return self.use(KeyListings).count(self._cluster(listing.replica))
@@ -133,7 +133,7 @@ class AllKeyListings(Service):
 
 
 def visible_keys(listing: Listing, counted_keys: int | None = None) -> AllKeys:
-    """The keys of a token's own user, where nothing is known of other users."""
+    """Return the keys of a token's own user, where nothing is known of other users."""
     inventory = listing.inventory
     if not listing.replica.cluster_id and not is_cloudhsm(listing.replica):
         return AllKeys(replica=listing.replica, inventory=inventory)
@@ -186,7 +186,7 @@ def _with_owner(key: Key, reports: Reports) -> Key:
 
 
 def as_listed(report: ReportedKey, lister: str) -> Key:
-    """A reported key as its owner's token would list it. An attribute in which HSMs differ is unknown."""
+    """Return a reported key as its owner's token would list it. An attribute in which HSMs differ is unknown."""
     key = as_key(report)
     return replace(
         key,

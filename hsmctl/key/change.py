@@ -272,7 +272,7 @@ class KeyChange(Service):
         return replace(plan, preconditions=(*kept, *plan.preconditions))
 
     def plan_rename(self, scope: ChangeScope, choose: ChooseKeys, label: bytes, *, seconds: float) -> Plan:
-        """As `plan_set`, with a warning if a user that the key is shared with has another key with the label."""
+        """Plan a new label, with a warning if a user that the key is shared with has another key with that label."""
         plan = self.plan_set(scope, choose, {"label": label}, seconds=seconds)
         if not all(check.met for check in plan.preconditions):
             return plan
@@ -286,11 +286,11 @@ class KeyChange(Service):
         return replace(plan, warnings=(*plan.warnings, *in_use, *unchecked))
 
     def owner_checks(self, replica: Replica, keys: Sequence[Key], seconds: float) -> tuple[Precondition, ...]:
-        """The failed checks of keys that belong to other users. If cloudhsm-cli does not say, the HSM refuses."""
+        """Return the failed checks of other users' keys. If cloudhsm-cli names no owner, the HSM refuses."""
         return owner_checks(self._reports(replica, keys, seconds), self.connection.login(replica).user.lower())
 
     def _reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> Sequence[ReportedKey | None]:
-        """What cloudhsm-cli reports about these objects; nothing if it cannot be asked."""
+        """Return what cloudhsm-cli reports about these objects; nothing if it cannot be asked."""
         keys = [key for key in keys if key.identity.object_class in HALVES]
         if not (keys and replica.cluster_id and self.connection.host_names(replica.cluster_id)):
             return ()
@@ -311,7 +311,7 @@ class KeyChange(Service):
         preconditions: tuple[Precondition, ...] = (),
         warnings: tuple[str, ...] = (),
     ) -> Plan:
-        """A plan for keys, of the cluster or of the token that answered."""
+        """Return a plan for keys, of the cluster or of the token that answered."""
         return Plan(
             title=self.use(PlannedTokens).title(title, replica),
             region=scope.region,
@@ -327,7 +327,7 @@ class KeyChange(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """How to run the steps of these plans."""
+        """Return how to run the steps of these plans."""
         return {
             KeyAction.DELETE_KEY: Runner(run=self._delete, look=self._look_deleted, uses=token_uses),
             KeyAction.CHANGE_KEY: Runner(run=self._change, look=self._look_changed, uses=change_uses),
@@ -335,11 +335,11 @@ class KeyChange(Service):
 
     @property
     def readers(self) -> Mapping[str, Reader]:
-        """How to check again, before a deletion starts, whether the cluster is on hold."""
+        """Return how to check again, before a deletion starts, whether the cluster is on hold."""
         return {SafetyCheck.HOLD: lambda before, _: self._not_on_hold(_HoldInputs.of(before.inputs).cluster_id)}
 
     def chosen(self, scope: ChangeScope, choose: ChooseKeys, seconds: float) -> ChosenKeys:
-        """The chosen objects on the first replica that answers."""
+        """Return the chosen objects on the first replica that answers."""
 
         def look(replica: Replica, token: Token) -> ChosenKeys:
             keys = token.inventory().keys
@@ -365,7 +365,7 @@ class KeyChange(Service):
         return ChosenKeys(replica, changed_token, self.use(ClusterKeys).listed(replica, seconds), ())
 
     def _on_no_other(self, scope: ChangeScope, replica: Replica, chosen: Sequence[Key], seconds: float) -> set[Key]:
-        """The keys that only this replica is known to have; of a cluster that is seen as one token, none."""
+        """Return the keys that only this replica is known to have; of a cluster that is seen as one token, none."""
         others = [other for other in scope.replicas if other != replica]
         if scope.cluster_id and not others:
             return set()
@@ -408,7 +408,7 @@ class KeyChange(Service):
         return tuple(backup_warnings(scope.backups, scope.retention_days, chosen, origins))
 
     def _not_on_hold(self, cluster_id: str) -> Precondition:
-        """Whether the cluster is on hold, which forbids deletions."""
+        """Check whether the cluster is on hold, which forbids deletions."""
         hold: Outcome[Hold | None]
         try:
             hold = Ok(self.connection.holds.of(cluster_id))
@@ -419,7 +419,7 @@ class KeyChange(Service):
     def _disabled_long_enough(
         self, key: Key, name: str, disabled: Disabled | None, disable: str, waiver_reason: str
     ) -> Precondition:
-        """Whether the key has been disabled for a week; `disable` says how to disable it."""
+        """Check whether the key has been disabled for a week; `disable` says how to disable it."""
         days = f"{QUARANTINE.days} days"
         passed = Precondition(
             what=f"{name} disabled for {days}", holds=True, group=f"disabled for {days}", key_label=str(key.identity)
@@ -456,7 +456,7 @@ class KeyChange(Service):
     def _attribute_plan(
         self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...], *warnings: str
     ) -> Plan:
-        """A plan that changes attributes: over PKCS#11, or for a cluster's keys with cloudhsm-cli."""
+        """Return a plan that changes attributes: over PKCS#11, or for a cluster's keys with cloudhsm-cli."""
         if replica.cluster_id:
             of_certificates = tuple(step for step in steps if _is_certificate(key_of_inputs(step.inputs)))
             of_keys = tuple(step for step in steps if step not in of_certificates)
@@ -537,7 +537,7 @@ class KeyChange(Service):
         return None
 
     def _find_same(self, step: Step, results: StepResults, key: Key) -> Key | None:
-        """The object as the token lists it, or None."""
+        """Return the object as the token lists it, or None."""
         with self.use(PlannedTokens).opened_for(step, results) as (_, token):
             return _same_on(token, key)
 
@@ -561,7 +561,7 @@ def _is_certificate(key: Key) -> bool:
 
 
 def change_uses(step: Step, results: StepResults) -> Uses:
-    """The token of a step that changes attributes, and its bundle file."""
+    """Return the token of a step that changes attributes, and its bundle file."""
     uses = token_uses(step, results)
     if bundle := ChangeInputs.of(step.inputs).bundle:
         return replace(uses, files=(bundle,))
@@ -569,13 +569,13 @@ def change_uses(step: Step, results: StepResults) -> Uses:
 
 
 def _other_keys(chosen: Sequence[Key], keys: Sequence[Key]) -> list[Key]:
-    """The objects that are neither certificates, nor chosen, nor halves of a chosen pair."""
+    """Return the objects that are neither certificates, nor chosen, nor halves of a chosen pair."""
     own_halves = {*chosen, *other_halves(chosen, keys)}
     return [key for key in keys if key not in own_halves and key.identity.object_class is not ObjectClass.CERTIFICATE]
 
 
 def certificates_named_like(key: Key, keys: Sequence[Key]) -> list[Key]:
-    """The certificates with a private key's label and id."""
+    """Return the certificates with a private key's label and id."""
     if key.identity.object_class is not ObjectClass.PRIVATE:
         return []
     identity = key.identity._replace(object_class=ObjectClass.CERTIFICATE)
@@ -583,7 +583,7 @@ def certificates_named_like(key: Key, keys: Sequence[Key]) -> list[Key]:
 
 
 def _lost_by_other_users(reports: Sequence[ReportedKey | None]) -> str:
-    """A warning about the users with whom keys that a plan deletes are shared."""
+    """Return a warning about the users with whom keys that a plan deletes are shared."""
     shared_keys = [report for report in reports if report and report.shared]
     if not shared_keys:
         return ""
@@ -592,7 +592,7 @@ def _lost_by_other_users(reports: Sequence[ReportedKey | None]) -> str:
 
 
 def _kept_certificates(chosen: Sequence[Key], keys: Sequence[Key], uri: Callable[[Key], str]) -> str:
-    """A warning about the certificates of private keys that a plan deletes."""
+    """Return a warning about the certificates of private keys that a plan deletes."""
     certificates = [key for key in keys if key.identity.object_class is ObjectClass.CERTIFICATE and key not in chosen]
     kept = [certificate for key in chosen for certificate in certificates_named_like(key, certificates)]
     if not kept:
@@ -604,7 +604,7 @@ def _kept_certificates(chosen: Sequence[Key], keys: Sequence[Key], uri: Callable
 
 
 def _unchanged_halves(halves: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
-    """A warning about the halves of pairs that a plan leaves as they are."""
+    """Return a warning about the halves of pairs that a plan leaves as they are."""
     if not halves:
         return ""
     if len(halves) > 1:
@@ -624,7 +624,7 @@ _ONE_WAY = {
 
 
 def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
-    """A warning about the changes that cannot be undone."""
+    """Return a warning about the changes that cannot be undone."""
     final = {name: value for name, value in wanted.items() if _ONE_WAY.get(name) is value}
     if final:
         return f"setting {_as_text(final)} cannot be undone"
@@ -632,7 +632,7 @@ def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
 
 
 def _old_id_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], keys: Sequence[Key]) -> str:
-    """A warning about what finds a key by the id that it loses."""
+    """Return a warning about what finds a key by the id that it loses."""
     old_id = chosen[0].identity.key_id
     if not old_id or wanted.get("id", old_id) == old_id:
         return ""
@@ -643,7 +643,7 @@ def _old_id_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], k
 
 
 def _shared_label_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], keys: Sequence[Key]) -> str:
-    """A warning about another key that has the new label; a certificate is meant to have its key's label."""
+    """Return a warning about another key that has the new label; a certificate is meant to have its key's label."""
     if "label" not in wanted or chosen[0].identity.object_class is ObjectClass.CERTIFICATE:
         return ""
     for key in _other_keys(chosen, keys):
@@ -656,7 +656,7 @@ def _shared_label_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[K
 
 
 def _lost_uses_warning(settings: Mapping[Key, Mapping[str, bool | bytes]]) -> str:
-    """A warning about what stops working; a value that a key has already takes nothing away."""
+    """Return a warning about what stops working; a value that a key has already takes nothing away."""
     new_values = {
         name: value
         for key, values in settings.items()

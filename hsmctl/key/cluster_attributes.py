@@ -44,7 +44,7 @@ class ClusterAttributes(Service):
     def add_references(
         self, replica: Replica, steps: tuple[Step, ...], bundle: str
     ) -> tuple[tuple[Step, ...], tuple[Precondition, ...]]:
-        """The steps with key references, and the preconditions. Without cloudhsm-cli, the steps stay unchanged."""
+        """Return the steps with key references, and the preconditions. Without cloudhsm-cli no step changes."""
         keys = [key_of_inputs(step.inputs) for step in steps]
         try:
             with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (console, session):
@@ -136,7 +136,7 @@ def _check_new_label(
 
 
 def _cli_value(name: str, value: Value) -> str:
-    """A value in the form that cloudhsm-cli expects.
+    """Return a value in the form that cloudhsm-cli expects.
 
     Raises:
         UsageError: As in `cli_label`.
@@ -147,7 +147,7 @@ def _cli_value(name: str, value: Value) -> str:
 
 
 def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
-    """The key that a step changes. Of keys that nothing distinguishes, any can get a new label.
+    """Return the key that a step changes. Of keys that nothing distinguishes, any can get a new label.
 
     Raises:
         Conflict: cloudhsm-cli lists none, or several.
@@ -165,7 +165,7 @@ def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
 
 
 def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
-    """Whether every HSM has the key, and it is known whether changing it needs approvals."""
+    """Return whether every HSM has the key, and it is known whether changing it needs approvals."""
     holds = True
     why = ""
     fix = ""
@@ -194,7 +194,7 @@ def _can_be_changed(key: Key, reported: ReportedKey) -> Precondition:
 
 
 def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]) -> Precondition:
-    """The failed precondition if cloudhsm-cli cannot be used, with the commands to type instead."""
+    """Return the failed precondition if cloudhsm-cli cannot be used, with the commands to type instead."""
     commands = [_command(step) for step in steps[:3]]
     if len(steps) > 3:
         commands.append("…")
@@ -208,7 +208,7 @@ def _cli_unavailable(replica: Replica, error: HsmctlError, steps: Sequence[Step]
 
 
 def _command(step: Step) -> str:
-    """The cloudhsm-cli commands for the same change."""
+    """Return the cloudhsm-cli commands for the same change."""
     key = key_of_inputs(step.inputs)
     wanted = attributes_of_inputs(step.inputs)
     key_filter = f"attr.label={shell_word(text(key.identity.label))} attr.class={key.identity.object_class}"

@@ -55,17 +55,17 @@ class ClusterKeys(Service):
             yield console, session
 
     def listed(self, replica: Replica, seconds: float) -> tuple[Key, ...]:
-        """The token keys of a cluster without a token, as cloudhsm-cli lists them."""
+        """Return the token keys of a cluster without a token, as cloudhsm-cli lists them."""
         return tuple(key for key, _ in self.listed_with_reports(replica, seconds))
 
     def listed_with_reports(self, replica: Replica, seconds: float) -> list[tuple[Key, ReportedKey]]:
-        """As `listed`, each key with its report."""
+        """List the token keys of a cluster through cloudhsm-cli, each with its report."""
         with self.session(replica, seconds) as (_console, session):
             reports, _ = session.keys()
         return [(as_key(report), report) for report in reports if report.token]
 
     def reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> list[ReportedKey | None]:
-        """The report of each key; None if cloudhsm-cli lists none for it, or several."""
+        """Return the report of each key; None if cloudhsm-cli lists none for it, or several."""
         with self.session(replica, seconds) as (_console, session):
             reports = reports_for(session, keys)
         return [only_match(key, reports) for key in keys]
@@ -94,7 +94,7 @@ class ClusterKeys(Service):
 
 
 def public_values(report: ReportedKey) -> dict[str, bytes]:
-    """The public values in a report, named as PKCS#11 names them."""
+    """Return the public values in a report, named as PKCS#11 names them."""
     values = {}
     for name in ("modulus", "public-exponent", "ec-point"):
         if value := from_hex(str(report.attributes.get(name, ""))):
@@ -103,7 +103,7 @@ def public_values(report: ReportedKey) -> dict[str, bytes]:
 
 
 def by_reference(session: CliSession, reference: str) -> ReportedKey:
-    """The key with this key-reference.
+    """Return the key with this key-reference.
 
     Raises:
         Conflict: It no longer exists.
@@ -119,14 +119,14 @@ def by_reference(session: CliSession, reference: str) -> ReportedKey:
 
 
 def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
-    """The reports that may be about these keys; many keys are read in one listing."""
+    """Return the reports that may be about these keys; many keys are read in one listing."""
     if len(keys) > _MOST_ASKED_SINGLY:
         return reports_of(session.keys()[0])
     return {key.identity: reported_keys(session, key.identity) for key in keys if key.identity.object_class in _KEYS}
 
 
 def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
-    """The reports that may be about a key."""
+    """Return the reports that may be about a key."""
     candidates = reports_about(key, reports)
     if len(candidates) > 1:
         return [report for report in candidates if has_fingerprint(report, key.material)]
@@ -134,7 +134,7 @@ def matching(key: Key, reports: Reports) -> Sequence[ReportedKey]:
 
 
 def only_match(key: Key, reports: Reports) -> ReportedKey | None:
-    """The report about a key; None if there is none, or several."""
+    """Return the report about a key; None if there is none, or several."""
     candidates = matching(key, reports)
     if len(candidates) == 1:
         return candidates[0]
@@ -157,7 +157,7 @@ def uneven_key_warnings(keys: Collection[Key], cluster_id: str) -> tuple[str, ..
 
 
 def has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
-    """Whether the reported key has this fingerprint; True if none is known."""
+    """Return whether the reported key has this fingerprint; True if none is known."""
     if material is None:
         return True
     if material.kind is MaterialKind.CHECK_VALUE:
@@ -166,7 +166,7 @@ def has_fingerprint(key: ReportedKey, material: Material | None) -> bool:
 
 
 def token_fingerprint(key: ReportedKey) -> Material | None:
-    """The fingerprint that a token gives an RSA key or a public EC key; None for keys that have a check value only."""
+    """Return a token's fingerprint of an RSA key or a public EC key; None for keys with only a check value."""
     if key.object_class == ObjectClass.PUBLIC and public_values(key):
         return Material(MaterialKind.PUBLIC, _public_digest(key))
     if key.key_type == "rsa" and public_values(key):

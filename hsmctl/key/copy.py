@@ -141,7 +141,7 @@ class KeyCopy(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """How to run the copy steps."""
+        """Return how to run the copy steps."""
         return {KeyAction.COPY_KEY: Runner(run=self._run, look=self._look, uses=token_uses, upgrade=with_serials)}
 
     @property
@@ -149,7 +149,7 @@ class KeyCopy(Service):
         return self.use(TransportKeys)
 
     def _read_end(self, end: CopyEnd, name: str) -> tuple[TokenContent, dict[str, str]]:
-        """The content of a token, and the inputs that identify it."""
+        """Return the content of a token, and the inputs that identify it."""
 
         def look(replica: Replica, token: Token) -> tuple[TokenContent, dict[str, str]]:
             content = TokenContent(facts=token.objects.describe(), keys=token.inventory().keys)
@@ -321,7 +321,7 @@ class KeyCopy(Service):
 
 
 def _with_proof(results: StepResults, key: Key, comparison: _Comparison) -> StepResults:
-    """The result of a proof. That of one key never hides that an earlier key was not proved."""
+    """Return the result of a proof. That of one key never hides that an earlier key was not proved."""
     if not comparison.same:
         not_proved = ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))
         return {"proved": f"not proved: {comparison.why_not}", "not_proved": not_proved}
@@ -331,7 +331,7 @@ def _with_proof(results: StepResults, key: Key, comparison: _Comparison) -> Step
 
 
 def _check_earlier_plan(step: Step, source_facts: TokenFacts, target_facts: TokenFacts) -> None:
-    """Plans of earlier versions cannot identify a token without a serial number, so check the direction again."""
+    """Check the direction again, because earlier versions' plans cannot identify a token without a serial number."""
     source = TokenInputs.at(step.inputs, "from")
     target = TokenInputs.at(step.inputs, "to")
     if None in (source.token, target.token) and is_software(target_facts) and not is_software(source_facts):
@@ -340,7 +340,7 @@ def _check_earlier_plan(step: Step, source_facts: TokenFacts, target_facts: Toke
 
 
 def _point_for_nss(token: Token, original: Key) -> dict[str, Value]:
-    """The point of an EC key, which NSS needs to unwrap it; it is the end of the SubjectPublicKeyInfo."""
+    """Return the point of an EC key, which NSS needs to unwrap it; it is the end of the SubjectPublicKeyInfo."""
     size = ORDER_BYTES.get(original.curve or "")
     if original.key_type == "EC" and size:
         return {"nss_db": public_key_of(token, original)[-1 - 2 * size :]}
@@ -361,7 +361,7 @@ def _check_copy(token: Token, original: Key, copy: Key, *, delete: bool = True) 
 
 
 def _find_unchanged(token: Token, key: Key, replica: Replica) -> Key:
-    """The object as its token lists it, checked to be the one that was shown.
+    """Return the object as its token lists it, checked to be the one that was shown.
 
     Raises:
         Conflict: The object is gone, or another has its name.
@@ -400,6 +400,6 @@ def _list_hint(target: Replica) -> str:
 
 
 def _search_attributes(key: Key) -> dict[str, Value]:
-    """The attributes by which a token finds this object, or another with the same name."""
+    """Return the attributes by which a token finds this object, or another with the same name."""
     identity = key.identity
     return {"label": identity.label, "id": identity.key_id, "class": CLASS_NUMBERS[identity.object_class]}

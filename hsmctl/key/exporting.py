@@ -52,7 +52,7 @@ class KeyExport(Service):
     def web_keys(
         self, replicas: Sequence[Replica], names: Sequence[KeyName], *, kid: str, algorithm: str, seconds: float
     ) -> tuple[Key, list[dict[str, str]]]:
-        """The first object, and the JWK of each; `kid` is thumbprint, label or id.
+        """Return the first object, and the JWK of each; `kid` is thumbprint, label or id.
 
         Raises:
             UsageError: As in `public`; or the algorithm does not fit a key, or the keys have no distinct `kid`.
@@ -71,7 +71,7 @@ class KeyExport(Service):
         return self.connection.token_opener.look(replicas, seconds, look)
 
     def reference_pem(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
-        """A private key, and the file by which CloudHSM's OpenSSL engine and provider find it.
+        """Return a private key, and the file by which CloudHSM's OpenSSL engine and provider find it.
 
         Raises:
             Conflict: The token is no cluster, or cloudhsm-cli does not list the key once.
@@ -132,7 +132,7 @@ def _web_key(token: Token, key: Key, kid: str, algorithm: str) -> dict[str, str]
 
 
 def _signs(token: Token, key: Key) -> bool:
-    """Whether a key is for signatures. A disabled key counts as that: its signatures are still verified."""
+    """Return whether a key is for signatures. A disabled key counts as that: its signatures are still verified."""
     uses = key.attributes.intersection(USES)
     if not uses:  # the public key of a pair for key agreement has none
         uses = group_of(key, token.inventory().keys).key.attributes.intersection(USES)

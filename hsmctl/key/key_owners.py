@@ -85,7 +85,7 @@ class KeyOwners(Service):
 
 
 def _attributes_in(name: KeyName) -> dict[str, str]:
-    """The filter of cloudhsm-cli for a name; it has none for fingerprints."""
+    """Return the filter of cloudhsm-cli for a name; it has none for fingerprints."""
     if name.reference:
         return {"key-reference": name.reference}
     if name.uri.key_id:

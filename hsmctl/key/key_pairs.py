@@ -28,7 +28,7 @@ from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, group_of, group_pai
 
 
 def known_public_key(token: Token, key: Key) -> bytes:
-    """The public key of an object as far as it is known without using a key; else empty."""
+    """Return the public key of an object as far as it is known without using a key; else empty."""
     if public_key := shown_public_key(token, key):
         return public_key
     if not key.identity.key_id:
@@ -44,7 +44,7 @@ def known_public_key(token: Token, key: Key) -> bytes:
 
 
 def public_key_of(token: Token, key: Key) -> bytes:
-    """The public key of an object.
+    """Return the public key of an object.
 
     Raises:
         Conflict: It is not on the token.
@@ -61,7 +61,7 @@ def public_key_of(token: Token, key: Key) -> bytes:
 
 
 def own_public_key(token: Token, key: Key, candidates: Sequence[bytes]) -> bytes:
-    """The one of these public keys that belongs to an object; empty if none does.
+    """Return the one of these public keys that belongs to an object; empty if none does.
 
     Raises:
         Conflict: The object's public key is not on the token, and it may not sign.
@@ -75,7 +75,7 @@ def own_public_key(token: Token, key: Key, candidates: Sequence[bytes]) -> bytes
 
 
 def shown_public_key(token: Token, key: Key) -> bytes:
-    """The public key in an object's own values; empty if they have none."""
+    """Return the public key in an object's own values; empty if they have none."""
     values = token.objects.values(key)
     if key.identity.object_class is ObjectClass.CERTIFICATE:
         return certified_key(values.get("value", b""))
@@ -86,7 +86,7 @@ def shown_public_key(token: Token, key: Key) -> bytes:
 
 
 def token_fingerprint(public_key: bytes) -> bytes:
-    """The fingerprint that a token lists for a public key; empty if tokens do not support the key."""
+    """Return the fingerprint that a token lists for a public key; empty if tokens do not support the key."""
     try:
         values, _ = public_values(load_public_key(public_key))
     except UsageError:
@@ -142,7 +142,7 @@ def _all_shown(token: Token, keys: Sequence[Key]) -> list[bytes]:
 
 
 def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
-    """The objects that may hold a private key's public key, the likely ones first."""
+    """Yield the objects that may hold a private key's public key, the likely ones first."""
     yield from named_alike(token, key)
     groups = group_pairs(token.inventory().keys)
     yield from (public for group in groups if group.key == key for public in group.public)
@@ -152,7 +152,7 @@ def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
 
 
 def reported_public_key(token: Token, key: Key) -> bytes:
-    """The public key that the token's own values join to a key that cannot sign."""
+    """Return the public key that the token's own values join to a key that cannot sign."""
     _, public, joined_by = group_of(key, token.inventory().keys)
     is_sure = len(public) == 1 and joined_by in (JoinedBy.PUBLIC_VALUE, JoinedBy.CHECK_VALUE)
     if is_sure:
@@ -176,7 +176,7 @@ def _find_by_signature(token: Token, private: Key, candidates: Iterable[bytes]) 
 
 
 def named_alike(token: Token, key: Key) -> list[Key]:
-    """The public keys and certificates with the id or the label of a key."""
+    """Return the public keys and certificates with the id or the label of a key."""
     names = {"id": key.identity.key_id, "label": key.identity.label}
     objects: list[Key] = []
     for name, value in names.items():

@@ -23,13 +23,13 @@ class KeyProblems(Service):
     """Reads the open problems of single keys. All methods raise the errors of `recall`."""
 
     def sentences(self, cluster_id: str, label: bytes, reference: str = "") -> tuple[str, ...]:
-        """What is wrong with the keys that have this label or reference, and when that was seen."""
+        """Return what is wrong with the keys that have this label or reference, and when that was seen."""
         names = {text(label), reference} - {""}
         problems = (problem for key, problem in self._problems(cluster_id) if names & {key.label, key.reference})
         return tuple(dict.fromkeys(map(self._sentence, problems)))
 
     def left_out(self, cluster_id: str, users: Iterable[str], listed: Iterable[Key]) -> tuple[str, ...]:
-        """The labels of the missing keys of these users that a listing lacks."""
+        """Return the labels of the missing keys of these users that a listing lacks."""
         subjects = set(map(keys_of, users))
         missing = [
             key
@@ -57,7 +57,7 @@ class KeyProblems(Service):
         return tuple(failures.values())
 
     def _problems(self, cluster_id: str) -> list[tuple[SeenKey, OpenProblem]]:
-        """Without the keys that were just being copied, or that hsmctl has deleted since."""
+        """Return the keys with open problems, except those that were being copied or that hsmctl has deleted."""
         if not cluster_id:
             return []
         memory = recall(self.connection.history, cluster_id, self.clock.now())
@@ -80,7 +80,7 @@ class KeyProblems(Service):
 
 
 def cluster_of(replica: Replica) -> str:
-    """The cluster whose sync checks are about the keys of this token; empty if there is none."""
+    """Return the cluster whose sync checks are about the keys of this token; empty if there is none."""
     return replica.cluster_id or replica.expected_cluster
 
 

@@ -58,7 +58,7 @@ class KeyLinter(Service):
         return None
 
     def origins(self, replica: Replica, replica_names: Sequence[str]) -> KeyOrigins | Doubt:
-        """The keys' ages from this machine's records; the journal's are more precise than those of checks."""
+        """Return the keys' ages from this machine's records; the journal's are more precise than those of checks."""
         try:
             first_sightings = check_origins(self.connection.history.sighted(replica.cluster_id or replica.name))
             return {**first_sightings, **journal_origins(self.journal.records(), replica.cluster_id, replica_names)}

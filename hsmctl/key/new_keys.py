@@ -24,7 +24,7 @@ _REMOVE = "do not use it; " + Command("key list", cluster=SAME_CLUSTER) + " show
 
 
 def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bool = True) -> Key:
-    """The new key as the token lists it, after every right that `wanted` denies was taken away.
+    """Return the new key as the token lists it, after every right that `wanted` denies was taken away.
 
     Raises:
         Conflict: The token keeps such a right. The key is deleted, unless `delete` is false.
@@ -40,7 +40,7 @@ def narrowed(token: Token, key: Key, wanted: Mapping[str, object], *, delete: bo
 
 
 def narrowed_to_spec(token: Token, keys: Sequence[Key], spec: KeySpec, *, delete: bool = True) -> tuple[Key, ...]:
-    """As `narrowed`, for a generated key; if one half of a pair keeps a right, both are deleted."""
+    """Take denied rights away from a generated key; if one half of a pair keeps one, delete both."""
     narrowed_keys = list(keys)
     for index, key in enumerate(keys):
         try:

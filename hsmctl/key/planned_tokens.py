@@ -20,7 +20,7 @@ _FIX = "resume it with the context and configuration with which it was started, 
 
 
 def step_seconds(connection: Connection) -> float:
-    """The time limit of one step: the command's, if it has one."""
+    """Return the time limit of one step: the command's, if it has one."""
     return connection.time_limit or _STEP_SECONDS
 
 
@@ -58,13 +58,13 @@ class PlannedTokens(Service):
                 self.connection.named_hosts[plan.cluster_id] = client
 
     def title(self, text: str, replica: Replica) -> str:
-        """The title of a plan, which names a crypto user that was chosen instead of the cluster's own."""
+        """Return the title of a plan, which names a crypto user that was chosen instead of the cluster's own."""
         if replica.user and replica.user != self.connection.context_of(replica.cluster_id).user.lower():
             return f"{text} as {replica.user}"
         return text
 
     def replica(self, inputs: Mapping[str, str], cluster_id: str | None, end: str = "on") -> Replica:
-        """The replica of a step; it is not contacted.
+        """Return the replica of a step; it is not contacted.
 
         Raises:
             Conflict: The context has no such replica, or logs in as another user, who has other keys.

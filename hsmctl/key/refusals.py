@@ -69,7 +69,7 @@ def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Ite
 
 
 def wrong_input(mechanism: Mechanism) -> _Cause:
-    """What can be wrong if data does not decrypt; the result does not show which."""
+    """Return what can be wrong if data does not decrypt; the result does not show which."""
     inputs = "key or algorithm"
     if mechanism.name.endswith("GCM"):
         inputs = "key, IV or additional authenticated data (AAD)"
@@ -121,7 +121,7 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
 
 
 def _other_key(key: Key, use: str) -> str:
-    """How to get a key of this type that has the use."""
+    """Return how to get a key of this type that has the use."""
     for kind in KeyKind:
         if kind.upper() != key.key_type:
             continue
@@ -250,7 +250,7 @@ def explained_storage(replica: Replica, token: Token, object_class: ObjectClass)
 
 
 def missing_attributes_error(replica: Replica, kind: KeyKind, error: DeviceError) -> DeviceError:
-    """The error of a token that needs more attributes than class and key type, which PKCS#11 3.1 requires (5.18.4)."""
+    """Explain that a token needs more attributes than class and key type, which PKCS#11 3.1 requires (5.18.4)."""
     why = f"it needs attributes that PKCS#11 does not require, such as CKA_NSS_DB of NSS ({error.ckr})"
     return DeviceError(
         f"{replica.name} cannot unwrap {kind} keys", why, "use key copy or key import instead", ckr=error.ckr

@@ -138,7 +138,7 @@ class KeyReplication(Service):
 
     @property
     def runners(self) -> Mapping[str, Runner]:
-        """How to run the steps; one that was interrupted is run again."""
+        """Return how to run the steps; one that was interrupted is run again."""
         runs = {
             CloneAction.REPLICATE_USERS: self._replicate_users,
             CloneAction.REPLICATE_KEYS: self._replicate_keys,
@@ -262,7 +262,7 @@ class KeyReplication(Service):
 
     @contextmanager
     def _both(self, route: Replication) -> Iterator[CliSession]:
-        """A session that is logged in to both clusters. The passwords can differ."""
+        """Open a session that is logged in to both clusters. The passwords can differ."""
         role = Role.ADMIN if route.admin else Role.CRYPTO_USER
         login_to = self._admin_login if route.admin else self._login
         source_login = login_to(route, route.source)
@@ -276,7 +276,7 @@ class KeyReplication(Service):
             yield session
 
     def _admin_login(self, route: Replication, cluster_id: str) -> Login:
-        """The admin's password is typed, unless the context keeps one for each of the two clusters."""
+        """Return the admin's login. The password is typed, unless the context keeps one for each cluster."""
         sources = {
             self.connection.context_of(name).password_source(route.admin) for name in (route.source, route.clone)
         }
@@ -284,7 +284,7 @@ class KeyReplication(Service):
         return Login(route.admin, self.connection.asked(Prompt(PromptKind.PASSWORD, owner), cluster_id))
 
     def _login(self, route: Replication, cluster_id: str) -> Login:
-        """The source's crypto user. On the clone it has the password that the clone's token or settings name.
+        """Return the source's crypto user. On the clone it has the password that the clone's token or settings name.
 
         Raises:
             UsageError: The context names no crypto user.
@@ -313,7 +313,7 @@ class KeyReplication(Service):
 
 
 def _left_out(blocked: Mapping[str, Precondition], source: ClusterContent, user: str) -> list[str]:
-    """Warnings about the keys that a replication of all keys does not bring to the clone."""
+    """Return the warnings about the keys that a replication of all keys does not bring to the clone."""
     warnings: list[str] = [
         KeyLeftOut(f"left out {key_name(source.keys[reference])}: {obstacle.why}; " + obstacle.fix)
         for reference, obstacle in blocked.items()

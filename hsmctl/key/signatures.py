@@ -91,7 +91,7 @@ class KeySignatures(Service):
         *,
         seconds: float,
     ) -> str | None:
-        """Why a signature, which may be hex or base64 text, is not valid for the data; None if it is valid."""
+        """Return why a signature, which may be hex or base64 text, is not valid for the data; None if it is valid."""
         self._check_mask(replicas, "verify", options)
         signature = binary_of(signature)
         with self.connection.token_opener.opened(replicas, seconds) as (replica, token):
@@ -133,7 +133,7 @@ def _is_valid(token: Token, key: Key, signing: Signing, token_input: bytes | Ite
 
 
 def _raw_signature(key: Key, signing: Signing, signature: bytes, *, der: bool) -> bytes | None:
-    """The signature as the token takes it; None if it is damaged. ASN.1 is also recognized without `der`."""
+    """Return the signature as the token takes it; None if it is damaged. ASN.1 is also recognized without `der`."""
     size = ORDER_BYTES.get(key.curve or "", 0)
     if signing.algorithm != "ecdsa" or (len(signature) == 2 * size and not der):
         return signature
@@ -150,7 +150,7 @@ def _raw_signature(key: Key, signing: Signing, signature: bytes, *, der: bool) -
 def _token_input(
     token: Token, signing: Signing, parts: Iterable[bytes], options: SignatureOptions
 ) -> bytes | Iterator[bytes]:
-    """What the token gets: one piece, which every token supports, or for large data its parts.
+    """Return what the token gets: one piece, which every token supports, or for large data its parts.
 
     Raises:
         UsageError: The data is too long for the algorithm or the token.
@@ -168,7 +168,7 @@ def _token_input(
 
 
 def single_input(token: Token, signing: Signing, data: bytes) -> bytes:
-    """What the token gets to sign this data with RSA, ECDSA or EdDSA.
+    """Return what the token gets to sign this data with RSA, ECDSA or EdDSA.
 
     Raises:
         UsageError: The data is too long for EdDSA on this token.
@@ -187,14 +187,14 @@ def _whole_data(signing: Signing, parts: Iterable[bytes], most: int) -> bytes:
 
 
 def _longest_input(token: Token, signing: Signing) -> int:
-    """The limit of an algorithm that the token hashes for; 0 if none is known."""
+    """Return the limit of an algorithm that the token hashes for; 0 if none is known."""
     if signing.algorithm in ("eddsa", "hmac") and token.objects.describe().is_cloudhsm:
         return _CLOUDHSM_MOST[signing.hash]
     return _WHOLE_MOST if signing.algorithm == "eddsa" else 0
 
 
 def _signature_size(key: Key, signing: Signing) -> int:
-    """Bytes of this key's signatures; 0 if that is not known."""
+    """Return the size of this key's signatures in bytes; 0 if that is not known."""
     if key.key_type == "RSA":
         return ((key.bits or 0) + 7) // 8
     if signing.algorithm == "hmac":

@@ -46,7 +46,7 @@ class OfferedKey:
 
     @property
     def public_wire(self) -> bytes:
-        """The public key as SSH's messages have it."""
+        """Return the public key as SSH's messages have it."""
         return base64.b64decode(self.public_line.split()[1])
 
 
@@ -159,7 +159,7 @@ class SshSigner:
         return token.uses.use("sign", renamed, mechanism, data).data
 
     def _open(self) -> tuple[Replica, Token]:
-        """The logged-in token, with a new time limit."""
+        """Return the logged-in token, with a new time limit."""
         if self._opened is None:
             opening = self._connection.token_opener.opened(self._replicas, self._seconds)
             self._opened = self._login.enter_context(opening)

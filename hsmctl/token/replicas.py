@@ -46,7 +46,7 @@ class NoLibrary(Unprepared):
 
 
 def lab_replicas(cluster: Cluster) -> tuple[Replica, ...]:
-    """The HSMs of a lab's cluster, those that are still being created last."""
+    """Return the HSMs of a lab's cluster, those that are still being created last."""
     staying = [hsm for hsm in cluster.hsms if hsm.state is not HsmState.DELETE_IN_PROGRESS]
     joining = HsmState.CREATE_IN_PROGRESS
     return tuple(
@@ -63,7 +63,7 @@ def lab_replicas(cluster: Cluster) -> tuple[Replica, ...]:
 
 
 def token_replicas(context: Context) -> tuple[Replica, ...]:
-    """The context's PKCS#11 tokens, on this machine and on client hosts; a cluster and each of its clones is one.
+    """Return the context's PKCS#11 tokens, here and on client hosts; a cluster and each of its clones is one.
 
     Raises:
         UsageError: the context names none.
@@ -94,7 +94,7 @@ def cluster_tokens(context: Context, cluster_id: str, host: str | None = None) -
 
 
 def as_crypto_user(replicas: Sequence[Replica], user: str) -> tuple[Replica, ...]:
-    """The replicas with this crypto user instead of their own, if one is given.
+    """Return the replicas with this crypto user instead of their own, if one is given.
 
     Raises:
         UsageError: one of them names no cluster, so that it must not get the password of a cluster's user.
@@ -111,7 +111,7 @@ def as_crypto_user(replicas: Sequence[Replica], user: str) -> tuple[Replica, ...
 
 
 def entry_replica(entry: TokenEntry) -> Replica:
-    """The token of an entry."""
+    """Return the token of an entry."""
     return Replica(name=entry.name, group=entry.site or entry.host, address=_address(entry), cluster_id=entry.cluster)
 
 
@@ -148,13 +148,13 @@ def _add_softhsm_command(context: Context) -> Command:
 
 
 def no_entry(cluster_id: str) -> MissingSetting:
-    """What a comparison of tokens lacks, which reads only those with an entry."""
+    """Return what a comparison of tokens lacks, which reads only those with an entry."""
     add = set_token(NAME, module=FILE, host=HOST, cluster=cluster_id, user=USER, password=PASSWORD_SOURCE)
     return MissingSetting("this check needs an entry for its PKCS#11 library", "add it: " + add)
 
 
 def _address(entry: TokenEntry) -> str:
-    """The token's address; a module with several tokens needs one of label, serial and slot."""
+    """Return the token's address; a module with several tokens needs one of label, serial and slot."""
     wanted = {"token": entry.label, "serial": entry.serial, "slot": "" if entry.slot is None else str(entry.slot)}
     pairs = [f"{name}={quote(value, safe='')}" for name, value in wanted.items() if value]
     pairs += [f"env={quote(f'{name}={value}', safe='')}" for name, value in entry.environment.items()]

@@ -85,7 +85,7 @@ class TokenOpener:
             return work(replica, token)
 
     def deadline(self, replicas: Sequence[Replica], seconds: float) -> float:
-        """The end of the time limit, which begins when the password has been typed."""
+        """Return the end of the time limit, which begins when the password has been typed."""
         if first := next((each for each in replicas if not each.absent), None):
             self.login(first)
         return self.clock.monotonic() + seconds
@@ -111,12 +111,12 @@ class TokenOpener:
 
 
 def no_hsm_error() -> Conflict:
-    """The error for a cluster without a replica to ask."""
+    """Return the error for a cluster without a replica to ask."""
     return Conflict("no HSM available", "the cluster has no ACTIVE HSM", Command("hsm list", cluster=SAME_CLUSTER))
 
 
 def time_share(deadline: float, clock: Clock, others: int) -> float:
-    """The time that a replica may take, if `others` more can be tried after it.
+    """Return the time that a replica may take, if `others` more can be tried after it.
 
     It is half of the remaining time, whatever their number: logins and long lists take as long with 28 HSMs as with
     two.
@@ -144,12 +144,12 @@ def explain_unsupported(token: Token, what: str, wanted: Sequence[str], instead:
 
 
 def permanent_identity(replica: Replica, token: Token) -> str:
-    """The token's permanent identity (`Replica.lasting`), by its serial number if it is not part of a cluster."""
+    """Return the token's permanent identity (`Replica.lasting`); outside a cluster, by its serial number."""
     return replica.lasting("" if replica.cluster_id else token.objects.describe().serial)
 
 
 def exact_identity(replica: Replica, token: Token) -> str:
-    """As `permanent_identity`; a token without a serial number, such as NSS, is identified by its address."""
+    """Identify a token permanently; one without a serial number, such as NSS, by its address."""
     known = permanent_identity(replica, token)
     if known == replica.name != replica.cluster_id:
         return f"the address {_address_digest(replica.address)}"
@@ -158,12 +158,12 @@ def exact_identity(replica: Replica, token: Token) -> str:
 
 @cache
 def _address_digest(address: str) -> str:
-    """A short and slow digest, because an address holds the token's environment, which may have secrets."""
+    """Return a short and slow digest, because an address holds the token's environment, which may have secrets."""
     return hashlib.pbkdf2_hmac("sha256", address.encode(), b"hsmctl token address", 200_000, 4).hex()
 
 
 def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), where: str = "") -> Key:
-    """The one object on this token that a name matches (`key_name.choose`).
+    """Return the one object on this token that a name matches (`key_name.choose`).
 
     Raises:
         Conflict: No object matches, none has a usable class, or several match.
@@ -183,7 +183,7 @@ def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), w
 
 
 def _keys_of_alias(token: Token, found: Sequence[Key]) -> list[Key]:
-    """The private keys without a label behind a label that only certificates have: keytool stores an alias so."""
+    """Find the private keys without a label behind a label that only certificates have, as keytool stores them."""
     if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in found):
         return []
     ids = {key.identity.key_id for key in found} - {b""}

@@ -57,7 +57,7 @@ class CliConsoles:
         self._clock = clock
 
     def names(self) -> tuple[str, ...]:
-        """The names of the hosts, in the order of the context; `local` is this machine."""
+        """Return the names of the hosts, in the order of the context; `local` is this machine."""
         return self._clients.names()
 
     @contextmanager
@@ -81,7 +81,7 @@ class CliConsole:
     def __init__(
         self, client: ConnectedClient, cluster_id: str, gate: LoginGate, clock: Clock, stack: ExitStack, config: str
     ) -> None:
-        """Nothing is started yet. Sessions are closed with `stack`."""
+        """Prepare the console without starting anything. Sessions are closed with `stack`."""
         self._client = client
         self._client_host, self._files, entry = client
         self._cli = entry.cli or CLI
@@ -101,7 +101,7 @@ class CliConsole:
         self.host = entry.name
 
     def version(self) -> str:
-        """The release of cloudhsm-cli, started like a session: in a terminal and with its configuration. Needs no HSM.
+        """Read the release of cloudhsm-cli, in a terminal and with its configuration. This needs no HSM.
 
         Raises:
             Conflict: the configuration or a file that it names cannot be read, or the program is missing or fails.
@@ -121,19 +121,19 @@ class CliConsole:
             return read_version(terminal, time.monotonic() + CONNECT_SECONDS, self.host)
 
     def hsms(self) -> tuple[HsmInfo, ...]:
-        """The HSMs that this host is connected to."""
+        """Return the HSMs that this host is connected to."""
         return self._reader.hsms()
 
     def users(self) -> tuple[HsmUser, ...]:
-        """All users of the cluster."""
+        """Return all users of the cluster."""
         return read.users(self._run("user list"))
 
     def anchors(self) -> tuple[Anchor, ...]:
-        """The trust anchors for client certificates."""
+        """Return the trust anchors for client certificates."""
         return read.anchors(self._run("cluster mtls list-trust-anchors"))
 
     def quorum(self) -> tuple[Mapping[str, int | None], Sequence[QuorumToken] | None]:
-        """The approvals that each service needs, and the open tokens.
+        """Return the approvals that each service needs, and the open tokens.
 
         No approvals are 0. None stands for a value about which HSMs disagree, and for tokens that are not listed.
         """
@@ -141,11 +141,11 @@ class CliConsole:
         return values, read.open_tokens(self._run)
 
     def configuration(self) -> ClientConfiguration:
-        """The configuration of cloudhsm-cli on this host."""
+        """Return the configuration of cloudhsm-cli on this host."""
         return self._configuration
 
     def trusted_ca(self) -> str:
-        """The CA file that the configuration names for the cluster; empty if it cannot be read."""
+        """Return the CA file that the configuration names for the cluster; empty if it cannot be read."""
         entry = self._configuration.of(self._cluster_id)
         if entry and entry.ca_file == self._usual_ca_path:
             return self._usual_ca
@@ -209,7 +209,7 @@ class CliConsole:
             yield console
 
     def isolated(self, logins: Sequence[Login]) -> IsolatedCli:
-        """cloudhsm-cli for reading single HSMs as these crypto users.
+        """Return a cloudhsm-cli that reads single HSMs as these crypto users.
 
         Raises:
             Denied: a user is locked, differs between HSMs or uses MFA.
@@ -272,14 +272,14 @@ class CliConsole:
             return self._reader.ask(words)
 
     def _take_reader(self) -> CliDialog:
-        """The session without a login, which the next command then starts anew."""
+        """Return the session without a login, which the next command then starts anew."""
         conversation = self._reader
         self._open_reader = None
         return conversation
 
     @property
     def _reader(self) -> CliDialog:
-        """The session for commands without a login."""
+        """Return the session for commands without a login."""
         if self._open_reader is None:
             self._open_reader = self._stack.enter_context(self._conversation())
         return self._open_reader
@@ -316,7 +316,7 @@ class CliConsole:
 
     @property
     def _cluster_option(self) -> tuple[str, ...]:
-        """The option that selects the cluster, if the host has configurations for several."""
+        """Return the option that selects the cluster, if the host has configurations for several."""
         needs_cluster_id = len(self._configuration.clusters) > 1 or self._has_own_file
         if needs_cluster_id:
             return ("--cluster-id", self._cluster_id)

@@ -103,7 +103,7 @@ class HostClients:
         self._pythons = {entry.name: entry.python for entry in entries}
 
     def names(self) -> tuple[str, ...]:
-        """The names of the hosts, in the order of the context."""
+        """Return the names of the hosts, in the order of the context."""
         return self._clients.names()
 
     def look(self, host: str) -> ClientState:
@@ -138,7 +138,7 @@ class HostClients:
             )
 
     def python(self, host: str, libraries: Sequence[str], wheels: Sequence[bytes] = ()) -> HostPython:
-        """The Python for key operations on a host, after these wheels were unpacked for it.
+        """Return the Python for key operations on a host, after these wheels were unpacked for it.
 
         Raises:
             NoPython: the host has none that is new enough.
@@ -232,7 +232,7 @@ class HostClients:
 
 
 def _own_python(libraries: Sequence[str]) -> HostPython:
-    """On this machine the agent runs in hsmctl's Python, which needs no wheels."""
+    """Describe hsmctl's own Python, in which the agent runs on this machine without wheels."""
     return HostPython(
         path=sys.executable,
         version=platform.python_version(),
@@ -241,7 +241,7 @@ def _own_python(libraries: Sequence[str]) -> HostPython:
 
 
 def _with_addresses(text: str, entry_id: str, cluster_id: str, addresses: Sequence[str]) -> str:
-    """The configuration with this id and these servers in an entry; they keep the first server's other members."""
+    """Put this id and these servers into an entry of a configuration; they keep the first server's other members."""
     document = json_document(text)
     for entry in document["clusters"]:
         cluster = entry["cluster"]
@@ -253,14 +253,14 @@ def _with_addresses(text: str, entry_id: str, cluster_id: str, addresses: Sequen
 
 
 def _as_root(entry: ClientEntry, command: tuple[str, ...]) -> tuple[str, ...]:
-    """The command, with sudo if the client needs it. A stock installation belongs to root (user guide)."""
+    """Return the command, with sudo if the client needs it. A stock installation belongs to root (user guide)."""
     if entry.sudo:
         return ("sudo", "-n", "--", *command)
     return command
 
 
 def _value(lines: Sequence[Sequence[str]], keyword: str) -> str:
-    """The rest of the line with this keyword; empty if there is none."""
+    """Return the rest of the line with this keyword; empty if there is none."""
     for line in lines:
         if line[0] == keyword:
             return printable(" ".join(line[1:]).strip()) or "it failed without an error message"
@@ -268,7 +268,7 @@ def _value(lines: Sequence[Sequence[str]], keyword: str) -> str:
 
 
 def _components(lines: Sequence[Sequence[str]], folder: str) -> Iterator[Component]:
-    """Every configuration file once, with the version of its package if that is installed.
+    """Yield every configuration file once, with the version of its package if that is installed.
 
     A file outside the folder is named by its path if one inside has its name.
     """
@@ -316,14 +316,14 @@ def _certificate_files(components: Sequence[Component]) -> set[str]:
 
 
 def _faulty_files(files: HostFiles, paths: Iterable[str]) -> tuple[frozenset[str], frozenset[str]]:
-    """The files that are missing, and those that the login cannot read. One in a closed folder may exist."""
+    """Return the files that are missing, and those that the login cannot read. One in a closed folder may exist."""
     runs = {path: files.run(_FIND, f"{path}\n".encode()) for path in paths}
     missing = frozenset(path for path, run in runs.items() if b"No such file" in run.stderr)
     return missing, frozenset(path for path, run in runs.items() if run.status) - missing
 
 
 def _read_or_empty(files: HostFiles, path: str) -> str:
-    """The content of a file; empty if it cannot be read, which becomes a finding."""
+    """Return the content of a file; empty if it cannot be read, which becomes a finding."""
     try:
         return files.read(path)
     except (Conflict, Denied):
@@ -331,7 +331,7 @@ def _read_or_empty(files: HostFiles, path: str) -> str:
 
 
 def _host_time(lines: Sequence[Sequence[str]]) -> datetime:
-    """The host's time."""
+    """Return the host's time."""
     seconds = next((int(line[1]) for line in lines if re.fullmatch("time [0-9]{1,11}", " ".join(line))), 0)
     return datetime.fromtimestamp(seconds, UTC)
 

@@ -53,7 +53,7 @@ class HostFiles:
         return self._output(_READ, path)
 
     def read_with_optional(self, path: str, optional_path: str) -> tuple[str, str]:
-        """As `read`, and in the same round trip a second text file, which is empty if it cannot be read."""
+        """Read a text file, and in the same round trip a second one, which is empty if it cannot be read."""
         optional_text, _, text = self._output(_READ_WITH_OPTIONAL, path, optional_path).partition("\0")
         return text, optional_text
 
@@ -81,7 +81,7 @@ class HostFiles:
             raise Unreachable(f"{self._host.name}: {path}", _complaint(run), _FULL_OR_READ_ONLY)
 
     def fresh(self) -> str:
-        """The path of a new temporary file."""
+        """Return the path of a new temporary file."""
         if not self._folder:
             run = self.run(_MAKE_FOLDER, b"")
             if run.status:
@@ -153,7 +153,7 @@ def _cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
 
 
 def _retry_mode(raw: Mapping[str, Any]) -> str:
-    """The retry mode. Its position in the file is not documented (UNCONFIRMED), so only text is accepted."""
+    """Return the retry mode. Its position in the file is not documented (UNCONFIRMED), so only text is accepted."""
     mode = raw.get("retry_mode", "")
     return mode if isinstance(mode, str) else ""
 

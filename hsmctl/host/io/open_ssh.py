@@ -39,7 +39,7 @@ def has_control_master(address: SshAddress, config: Path | None, deadline: float
 
 
 def exec_hint(client: str, address: SshAddress, config: Path | None) -> str:
-    """How to log in with `ssh` once, and the `exec` setting that uses that login."""
+    """Return how to log in with `ssh` once, and the `exec` setting that uses that login."""
     words = ("-S", _CONTROL_PATH, *destination(address, config))
     says = f"if ssh can log in, run {shlex.join(('ssh', '-fNM', *words))}, then: "
     return says + set_client(client, exec=shlex.join(("ssh", "-T", *words)))

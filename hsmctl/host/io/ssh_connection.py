@@ -70,7 +70,7 @@ class ProxyCommand:
         threading.Thread(target=self._watch, name=f"watch {self._process.pid}", daemon=True).start()
 
     def complaint(self) -> str:
-        """The last line on standard error so far."""
+        """Return the last line on standard error so far."""
         stderr = os.pread(self._complaints.fileno(), 64 * 1024, 0).decode(errors="backslashreplace")
         return stderr.strip().rpartition("\n")[2]
 
@@ -152,7 +152,7 @@ class SshRoutes:
         return self._open(route, deadline)
 
     def _route(self, address: SshAddress, deadline: float, hops: int = 1) -> _Route:
-        """The hops to a host. Only the first jump host can have jump hosts of its own (ssh(1), -J)."""
+        """Return the hops to a host. Only the first jump host can have jump hosts of its own (ssh(1), -J)."""
         settings = self._config.settings(address, deadline)
         if not settings.proxy_jump:
             return (settings,)
@@ -198,7 +198,7 @@ class SshRoutes:
 
     @contextmanager
     def _shared_connection(self, route: _Route, deadline: float) -> Iterator[SshTransport]:
-        """The shared connection to a jump host, for as long as the context lasts."""
+        """Yield the shared connection to a jump host, for as long as the context lasts."""
         with self._lock:
             if route not in self._shared or self._shared[route].is_lost:
                 self._shared[route] = _SharedConnection()
@@ -226,11 +226,11 @@ class _SharedConnection:
 
     @property
     def is_lost(self) -> bool:
-        """Whether it was connected and has ended."""
+        """Return whether it was connected and has ended."""
         return isinstance(self._outcome, Ok) and not self._outcome.value.transport.is_active()
 
     def connection(self, connect: Callable[[], SshConnection]) -> SshConnection:
-        """The connection. The first caller opens it; if that fails, all callers get the error."""
+        """Return the connection. The first caller opens it; if that fails, all callers get the error."""
         with self._lock:
             if self._outcome is None:
                 try:
@@ -265,7 +265,7 @@ def _through_jump_host(jump_host: SshTransport, settings: SshSettings, deadline:
 
 
 def _banner_seconds(settings: SshSettings) -> float:
-    """How long the server's first line may take. A ProxyCommand may need seconds to set up its tunnel."""
+    """Return how long the server's first line may take. A ProxyCommand may need seconds to set up its tunnel."""
     if settings.connect_timeout:
         return settings.connect_timeout
     if settings.proxy_command:

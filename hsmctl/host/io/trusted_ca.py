@@ -16,7 +16,7 @@ from hsmctl.host.rules.client_check import ClientConfiguration
 
 
 def read_trusted_ca(files: HostFiles, configuration: ClientConfiguration, cluster_id: str) -> str:
-    """The CA file that a configuration names for a cluster; empty if there is none or it cannot be read."""
+    """Return the CA file that a configuration names for a cluster; empty if there is none or it cannot be read."""
     entry = configuration.of(cluster_id)
     if entry is not None and entry.ca_file:
         with suppress(Conflict, Denied):

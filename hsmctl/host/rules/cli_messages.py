@@ -354,13 +354,13 @@ _ERRORS: Mapping[str, type[HsmctlError]] = {
 
 
 def known(text: str) -> tuple[KnownMessage, ...]:
-    """The catalogue's entries that match a text."""
+    """Return the catalogue's entries that match a text."""
     folded = text.casefold()
     return tuple(entry for entry in CATALOGUE if entry.text.casefold() in folded)
 
 
 def as_error(what: str, text: str) -> HsmctlError:
-    """A message of cloudhsm-cli as an error. An unknown message becomes a DeviceError with the original text."""
+    """Return a message of cloudhsm-cli as an error. An unknown message becomes a DeviceError with the original text."""
     message = printable(" ".join(text.split()))[:_LONGEST]
     entries = known(text)
     if entries:

@@ -81,7 +81,7 @@ class ConfiguredCluster:
 
     @property
     def tunnel(self) -> str:
-        """Its addresses that are the host itself, where a forwarded port must listen; empty if it has none."""
+        """Return its addresses that are the host itself, where a forwarded port must listen; empty if it has none."""
         return ", ".join(filter(_LOCALHOST.fullmatch, self.addresses))
 
 
@@ -93,7 +93,7 @@ class ClientConfiguration:
     retry_mode: str = ""
 
     def of(self, cluster_id: str) -> ConfiguredCluster | None:
-        """The entry with this cluster id, or the only entry if it has no id."""
+        """Return the entry with this cluster id, or the only entry if it has no id."""
         for entry in self.clusters:
             if entry.cluster_id == cluster_id:
                 return entry
@@ -144,7 +144,7 @@ class ClientState:
 
     @property
     def has_tunnel(self) -> bool:
-        """Whether a component connects through a forwarded port."""
+        """Return whether a component connects through a forwarded port."""
         configurations = [component.configuration for component in self.components if component.configuration]
         return any(entry.tunnel for configuration in configurations for entry in configuration.clusters)
 
@@ -177,7 +177,7 @@ class ExpectedClient:
 
 
 def library_beside(cli: str) -> str:
-    """The path of CloudHSM's PKCS#11 library on a host with this setting `cli`."""
+    """Return the path of CloudHSM's PKCS#11 library on a host with this setting `cli`."""
     programs = PurePosixPath(cli).parent
     if programs.name != "bin" or programs.parent.as_posix() in ("/", "/usr", "/usr/local"):  # a link or wrapper
         programs = PurePosixPath(CLI).parent
@@ -185,7 +185,7 @@ def library_beside(cli: str) -> str:
 
 
 def expected_addresses(hsms: Sequence[Hsm], configured: Sequence[str]) -> tuple[str, ...]:
-    """The addresses that a configuration with these should have; one with IPv6 addresses keeps to IPv6."""
+    """Return the addresses that a configuration with these should have; one with IPv6 addresses keeps to IPv6."""
     return tuple(address for hsm in hsms for address in hsm.addresses_for(configured))
 
 

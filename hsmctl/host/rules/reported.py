@@ -9,7 +9,7 @@ from hsmctl.host.rules.user import INCONSISTENT, UNKNOWN
 
 
 def connected_hsms(connected: int, active: int) -> str:
-    """`2 of 3 ACTIVE HSMs`; a host may also be connected to an HSM that AWS calls DEGRADED."""
+    """Format a count as `2 of 3 ACTIVE HSMs`; a host may also be connected to an HSM that AWS calls DEGRADED."""
     if connected <= active:
         return f"{connected} of {active} ACTIVE HSMs"
     return f"{connected} HSMs, {active} of them ACTIVE"
@@ -42,7 +42,7 @@ class ReportedKey:
 
     @property
     def owner(self) -> str:
-        """The crypto user that owns the key; empty if cloudhsm-cli does not say."""
+        """Return the crypto user that owns the key; empty if cloudhsm-cli does not say."""
         return next(iter(self.owners), "")
 
     @property
@@ -51,5 +51,5 @@ class ReportedKey:
         return self.coverage == INCONSISTENT and not self.differing
 
     def is_visible_to(self, user: str) -> bool:
-        """Whether a crypto user sees the key: its own, one that is shared with it, or any public key."""
+        """Return whether a crypto user sees the key: its own, one that is shared with it, or any public key."""
         return self.object_class == "public-key" or user in self.owners or user in self.shared

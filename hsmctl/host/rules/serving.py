@@ -92,20 +92,20 @@ def serving(configuration: ClientConfiguration, cluster: Cluster, clusters: Iter
 
 
 def hsm_addresses(cluster: Cluster) -> frozenset[str]:
-    """The IPv4 and IPv6 addresses of a cluster's HSMs, spelled as in a parsed configuration."""
+    """Return the IPv4 and IPv6 addresses of a cluster's HSMs, spelled as in a parsed configuration."""
     hsms = [hsm for hsm in cluster.hsms if hsm.state is not HsmState.DELETED]
     return frozenset(usual_address(address) for hsm in hsms for address in (hsm.address, hsm.address6) if address)
 
 
 def configure_command(cluster_id: str, host: str, *, has_other_hosts: bool) -> Command:
-    """The repair of outdated addresses. The HSMs have changed for every host, also for those that nobody has read."""
+    """Return the command that repairs outdated addresses, on every host: the HSMs changed for unread ones too."""
     if has_other_hosts:
         return Command("client configure", cluster=cluster_id, options={"--all": True})
     return Command("client configure", host, cluster=cluster_id)
 
 
 def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotServed:
-    """The error for hosts, with their names, of which none serves the cluster."""
+    """Return the error for hosts, with their names, of which none serves the cluster."""
     cluster_id = cluster.cluster_id
     names = [name for name, _ in hosts]
     reasons = [f"{name} {verdict.why}" for name, verdict in hosts]
@@ -127,7 +127,7 @@ def not_served(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotSer
 
 
 def _configured_for_others(configuration: ClientConfiguration, others: Sequence[Cluster]) -> Serving:
-    """A configuration without an entry for the cluster."""
+    """Return a configuration without an entry for the cluster."""
     other_ids: list[str] = []
     for entry in configuration.clusters:
         other_ids += _owners(entry, others) or [entry.cluster_id]
@@ -138,5 +138,5 @@ def _configured_for_others(configuration: ClientConfiguration, others: Sequence[
 
 
 def _owners(entry: ConfiguredCluster, clusters: Sequence[Cluster]) -> tuple[str, ...]:
-    """The ids of the clusters that have an HSM at one of the entry's addresses."""
+    """Return the ids of the clusters that have an HSM at one of the entry's addresses."""
     return tuple(cluster.cluster_id for cluster in clusters if not hsm_addresses(cluster).isdisjoint(entry.addresses))

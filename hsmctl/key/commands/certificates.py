@@ -64,7 +64,7 @@ class CertificateList:
 
 
 def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Options that describe a certificate's subject."""
+    """Return the options that describe a certificate's subject."""
     hashes = ["sha256", "sha384", "sha512"]
     for option in (
         out_option,
@@ -138,7 +138,7 @@ def sign_own_certificate(
 
 
 def _without_hosts(what: str, hosts: tuple[str, ...]) -> tuple[str, ...]:
-    """The warning that TLS clients would find no name to check."""
+    """Return the warning that TLS clients would find no name to check."""
     if hosts:
         return ()
     return (f"the {what} has no subject alternative name (SAN), which a TLS server needs; add --host NAME",)

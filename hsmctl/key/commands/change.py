@@ -72,7 +72,7 @@ class _Selection:
 
 
 def _key_selection(function: Callable[..., int]) -> Callable[..., int]:
-    """The argument and option that choose the keys."""
+    """Return the argument and option that choose the keys."""
     click.option("--filter", "terms", metavar="TERMS", default="", help=_FILTER)(function)
     click.argument("keys", type=Completed("key"), nargs=-1, metavar="[KEY]...")(function)
     return function
@@ -399,7 +399,7 @@ def rotate_key(
 
 
 def _sharing_options(function: Callable[..., int]) -> Callable[..., int]:
-    """The options of `share` and `unshare`."""
+    """Return the options of `share` and `unshare`."""
     _bundle_option(function)
     click.option("--owner", metavar="USER", default="", help=_OWNER)(function)
     click.option("--with", "users", metavar="USER", multiple=True, required=True, help="Crypto user; can be repeated.")(
@@ -455,7 +455,7 @@ def unshare_keys(
 
 
 def _as_owner(choice: TokenChoice, owner: str) -> TokenChoice:
-    """Sharing needs no token. Raises UsageError if both a token and an owner are named."""
+    """Choose the owner for sharing, which needs no token. Raise UsageError if a token is named too."""
     if not owner:
         return replace(choice, needs_token=False)
     if choice.name:
@@ -512,12 +512,12 @@ def _choose_keys(
 def _by_names(
     names: Sequence[KeyName], key_named: Callable[[KeyName, Sequence[Key]], Key], keys: Sequence[Key]
 ) -> list[Key]:
-    """The key of each name, without repeats."""
+    """Return the key of each name, without repeats."""
     return list(dict.fromkeys(key_named(name, keys) for name in names))
 
 
 def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:
-    """The keys that the filter selects, by label; adds to `warnings`.
+    """Return the keys that the filter selects, by label; adds to `warnings`.
 
     Raises:
         Conflict: It selects none because something is unknown, or because it names another owner.
@@ -536,7 +536,7 @@ def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str]
 
 
 def _with_halves(pick: ChooseKeys) -> ChooseKeys:
-    """The same choice with the other half of each pair; raises Conflict if that is in doubt."""
+    """Return the same choice with the other half of each pair; raises Conflict if that is in doubt."""
 
     def whole(keys: Sequence[Key]) -> list[Key]:
         chosen = pick(keys)
@@ -552,14 +552,14 @@ def _with_halves(pick: ChooseKeys) -> ChooseKeys:
 
 
 def _one_key(name: KeyName, keys: Sequence[Key]) -> Key:
-    """The object with this name. Of several, the private or secret key is chosen, unless the name gives a class."""
+    """Find the object with this name. Of several take the private or secret key, unless the name gives a class."""
     if name.uri.object_class is not None or sum(name.fits(key) for key in keys) == 1:
         return choose(name, keys, ())
     return choose(name, keys, (ObjectClass.SECRET, ObjectClass.PRIVATE))
 
 
 def _whole_key(name: KeyName, keys: Sequence[Key]) -> Key:
-    """As `_one_key`, but the public key of a pair stands for its private key."""
+    """Find one key by its name; the public key of a pair stands for its private key."""
     key = _one_key(name, keys)
     if name.names_one_half:
         return key
@@ -567,7 +567,7 @@ def _whole_key(name: KeyName, keys: Sequence[Key]) -> Key:
 
 
 def _one_of_equal_keys(name: KeyName, keys: Sequence[Key]) -> Key:
-    """As `_one_key`; of keys that nothing distinguishes, any: a new label is what tells them apart."""
+    """Find one key by its name, or any of several that nothing distinguishes: a new label tells them apart."""
     matching = [key for key in keys if name.fits(key)]
     if matching and name.uri.is_shared and name.uri.object_class:
         return matching[0]
@@ -575,14 +575,14 @@ def _one_of_equal_keys(name: KeyName, keys: Sequence[Key]) -> Key:
 
 
 def _token_of_all(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:
-    """The choice with the token that URIs name; raises UsageError if they name different ones."""
+    """Return the choice with the token that URIs name; raises UsageError if they name different ones."""
     for name in names:
         choice = choice.of(name.uri)
     return choice
 
 
 def _bundle_path(typed: str) -> str:
-    """The absolute path of a bundle file that may be written; empty if none was given."""
+    """Return the absolute path of a bundle file that may be written; empty if none was given."""
     path = absolute(typed)
     if path:
         check_outputs((Path(path), BUNDLE))
@@ -590,7 +590,7 @@ def _bundle_path(typed: str) -> str:
 
 
 def _new_id(word: str) -> bytes:
-    """The value of `id=HEX`."""
+    """Return the value of `id=HEX`."""
     try:
         key_id = bytes.fromhex(word.lower().partition("=")[2].removeprefix("0x").replace(":", " "))
     except ValueError:
@@ -601,7 +601,7 @@ def _new_id(word: str) -> bytes:
 
 
 def _scope(choice: TokenChoice, names: Sequence[KeyName], bundle: str = "") -> ChangeScope:
-    """The replicas to change, with the available backups."""
+    """Return the replicas to change, with the available backups."""
     connection = choice.session.connection
     replicas = _token_of_all(choice, names).whole_cluster()
     cluster_id = replicas[0].cluster_id or None
@@ -658,7 +658,7 @@ def _replicate(
 
 
 def _cluster_of(session: Session, name: str) -> str:
-    """The id of a cluster, given by its id or name, by one of its HSMs, or by its token in the context."""
+    """Return the id of a cluster, given by its id or name, by one of its HSMs, or by its token in the context."""
     context = session.connection.context
     name = token_name(context, name)
     for entry in context.tokens:
@@ -676,7 +676,7 @@ def _cluster_of(session: Session, name: str) -> str:
 
 
 def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str) -> CopyEnd:
-    """One end of a copy: a token of the context, an HSM, or the first HSM of a cluster."""
+    """Return one end of a copy: a token of the context, an HSM, or the first HSM of a cluster."""
     connection = session.connection
     name = token_name(connection.context, name)
     entry = next((entry for entry in connection.context.tokens if entry.name == name), None)

@@ -144,7 +144,7 @@ def generate_key(
 
 
 def creation_exit_code(created: CreatedKeys) -> ExitCode:
-    """The exit code of a command that creates objects: partial if an HSM did not list them in time."""
+    """Return the exit code of a command that creates objects: partial if an HSM did not list them in time."""
     return ExitCode.PARTIAL if created.late else ExitCode.OK
 
 
@@ -169,7 +169,7 @@ def _spec(
     *,
     extractable: bool,
 ) -> KeySpec:
-    """The key's specification; raises UsageError if CloudHSM would reject it."""
+    """Return the key's specification; raises UsageError if CloudHSM would reject it."""
     for half in attributes.keys() - {"public"}:
         check_extractable(attributes[half], extractable=extractable)
     spec = KeySpec(
@@ -201,7 +201,7 @@ def parse_id(text: str | None) -> bytes:
 
 
 def created_document(created: CreatedKeys) -> KeyMade:
-    """New objects as a document."""
+    """Return new objects as a document."""
     return KeyMade(
         keys=tuple(key_row(key, fingerprint=created.fingerprint(key)) for key in created.keys),
         made_on=created.made_on,
@@ -212,14 +212,14 @@ def created_document(created: CreatedKeys) -> KeyMade:
 
 
 def created_lines(document: KeyMade, page: Page) -> list[str]:
-    """New objects as text."""
+    """Return new objects as text."""
     present = f"{Mark.REPORTED.glyph} Present on {', '.join(document.seen_on)}"
     coverage = coverage_lines(document.missing_on, document.coverage)
     return [*key_table(document.keys, page), "", present, *coverage, *sharing_lines(document.sharing)]
 
 
 def coverage_lines(missing_on: tuple[str, ...], coverage: Coverage | None) -> list[str]:
-    """The HSMs that did not list new objects in time, and what is known about the whole cluster."""
+    """Return the HSMs that did not list new objects in time, and what is known about the whole cluster."""
     lines = []
     if missing_on:
         lines.append(f"{Mark.BAD.glyph} Timed out waiting for the key on {', '.join(missing_on)}")

@@ -262,7 +262,7 @@ def export_key(
 
 
 def _trailing_cluster(choice: TokenChoice, words: Sequence[str]) -> str | None:
-    """The cluster of `KEY CLUSTER`. A name that another exportable key has too means that key."""
+    """Return the cluster of `KEY CLUSTER`. A name that another exportable key has too means that key."""
     if choice.cluster is not None or len(words) != 2:
         return None
     first, last = words
@@ -283,7 +283,7 @@ def _is_exportable(choice: TokenChoice, text: str) -> bool:
 
 
 def passphrase_of(session: Session, file: str, passphrase_file: Path | None) -> Callable[[], Secret]:
-    """The function that reads or asks for the passphrase of a file."""
+    """Return the function that reads or asks for the passphrase of a file."""
     source = Source(SourceKind.PROMPT)
     if passphrase_file:
         source = Source(SourceKind.FILE, (str(passphrase_file),))
@@ -350,7 +350,7 @@ def _imported_lines(imported: ImportedKey, page: Page) -> list[str]:
 
 
 def imported_view(schema: str) -> View[ImportedKey]:
-    """The output of commands that import an object."""
+    """Return the output of commands that import an object."""
     return View(schema=schema, document=ImportedKey, lines=_imported_lines, names=lambda imported: [imported.key.uri])
 
 

@@ -112,7 +112,7 @@ class _Kind:
 
 
 def _kinds(keys: Sequence[KeyRow]) -> list[_Kind]:
-    """Objects grouped by type, the most frequent first."""
+    """Return the objects grouped by type, the most frequent first."""
     first = {(key.object_class, key.algorithm): key for key in reversed(keys)}
     counts = Counter((key.object_class, key.algorithm) for key in keys)
     extractable = Counter((key.object_class, key.algorithm) for key in keys if "extractable" in key.attributes)
@@ -145,7 +145,7 @@ def _scope(document: KeyInventory) -> str:
 
 
 def _csv(document: KeyInventory) -> str:
-    """A cluster with several crypto users has a last column for the owner."""
+    """Format the inventory as CSV. A cluster with several crypto users has a last column for the owner."""
     scope = document.key_scope
     has_owners = scope is not None and len({*scope.listed_by, *scope.unlisted_users}) > 1
     rows = [[*_CSV, "owner"] if has_owners else [*_CSV]]

@@ -66,7 +66,7 @@ class KeyFilter:
 
     @property
     def owners(self) -> tuple[str, ...]:
-        """The names or patterns of its `owner:` terms that are not negated."""
+        """Return the names or patterns of its `owner:` terms that are not negated."""
         return tuple(term.value for term in self._filter.conditions if term.name == "owner" and term.wanted)
 
     @property
@@ -75,7 +75,7 @@ class KeyFilter:
         return any(condition.name in REPORTED for condition in self._conditions)
 
     def may_select_keys_of(self, user: str) -> bool:
-        """Whether no `owner:` term rules out this user."""
+        """Return whether no `owner:` term rules out this user."""
         owner_terms = (term for term in self._filter.conditions if term.name == "owner")
         return all(fnmatchcase(user, term.value) is term.wanted for term in owner_terms)
 
@@ -136,7 +136,7 @@ class KeyFilter:
             raise UsageError(f"--filter !{key_id}", why, f"write !id:{key_id}")
 
     def _unknown_columns(self, key: Key) -> list[str]:
-        """What a term would have to know to select a key that it only selects because a value is missing."""
+        """Return what a term would have to know to select a key that it only selects because a value is missing."""
         if key.material is None and self._filter.names_column(COLUMNS.index("fingerprint")):
             return ["fingerprint"]
         for attribute in sorted(unreported_attributes(key)):

@@ -55,7 +55,7 @@ class KeySharing:
 
     @classmethod
     def of(cls, report: ReportedKey) -> KeySharing:
-        """The part of a report that PKCS#11 does not show."""
+        """Return the part of a report that PKCS#11 does not show."""
         return cls(
             reference=report.reference,
             owner=", ".join(report.owners),
@@ -67,7 +67,7 @@ class KeySharing:
 
     @property
     def cells(self) -> Mapping[str, str]:
-        """Its texts by `SHARING_TITLES`."""
+        """Return its texts by `SHARING_TITLES`."""
         shared_with = ", ".join(map(self._user_text, self.shared_with)) or "nobody"
         return dict(zip(SHARING_TITLES, (self.reference, self.owner, shared_with, self._quorum_text()), strict=True))
 
@@ -88,7 +88,7 @@ SHARING_TITLES = ("reference", "owner", "shared with", "quorum")
 
 
 def key_rows(keys: Sequence[Key], token: str = "") -> list[KeyRow]:
-    """The rows of a token's keys; each URI matches no other key of them."""
+    """Return the rows of a token's keys; each URI matches no other key of them."""
     fingerprints = fingerprints_for_uris(keys)
     if not fingerprints:  # the usual case, which saves a lookup for each of thousands of keys
         return [key_row(key, token) for key in keys]
@@ -96,7 +96,7 @@ def key_rows(keys: Sequence[Key], token: str = "") -> list[KeyRow]:
 
 
 def key_row(key: Key, token: str = "", fingerprint: str = "") -> KeyRow:
-    """The row of a key; `token` is the token's label and `fingerprint` its `x-fingerprint`, for the URI."""
+    """Return the row of a key; `token` is the token's label and `fingerprint` its `x-fingerprint`, for the URI."""
     return KeyRow(
         object_class=key.identity.object_class,
         label=text(key.identity.label),
@@ -120,7 +120,7 @@ def _sort_attributes(attributes: frozenset[str]) -> tuple[str, ...]:
 
 
 def filter_cells(row: KeyRow) -> tuple[str, ...]:
-    """The values that a filter searches, in the order of `COLUMNS`."""
+    """Return the values that a filter searches, in the order of `COLUMNS`."""
     names = row.label, row.algorithm, row.object_class, row.key_id.hex()
     return (*names, fingerprint(row), " ".join(row.attributes))
 
@@ -158,7 +158,7 @@ def key_table(
 
 
 def fingerprint(row: KeyRow) -> str:
-    """The fingerprint's kind and value, or a dash."""
+    """Return the fingerprint's kind and value, or a dash."""
     if row.fingerprint:
         return f"{row.fingerprint_kind} {row.fingerprint.hex()}"
     return "–"

@@ -36,18 +36,18 @@ class CertificateChain:
 
     @property
     def sent(self) -> tuple[x509.Certificate, ...]:
-        """What a TLS server sends of the issuers: all except the root."""
+        """Return what a TLS server sends of the issuers: all except the root."""
         return tuple(issuer for issuer in self.path[1:] if not is_root(issuer))
 
     @property
     def missing(self) -> str:
-        """The name of the issuer at which it breaks off; empty if it ends in a root."""
+        """Return the name of the issuer at which it breaks off; empty if it ends in a root."""
         if is_root(self.path[-1]):
             return ""
         return printable(self.path[-1].issuer.rfc4514_string())
 
     def fault(self, now: datetime, new_levels: int = 0) -> str:
-        """Why clients refuse it; `new_levels` is 1 if the first certificate issues one, and 2 if that is for a CA."""
+        """Say why clients refuse it; `new_levels` is 1 if the first certificate issues one, and 2 for a CA's."""
         top = self.path[-1]
         if self.missing and any(certificate.subject == top.issuer for certificate in self.unused):
             return f"{_name(top)} was not signed by the key of the given {self.missing}"

@@ -80,7 +80,7 @@ class TokenInputs(Inputs):
     """The only client host that may be used, if the command named one."""
 
     def stored_as(self, end: str) -> dict[str, str]:
-        """The inputs of a step."""
+        """Return the inputs of a step."""
         inputs = {}
         for name, value in self.stored().items():
             input_name = end if name == "name" else f"{end}_{name}"
@@ -135,7 +135,7 @@ class _QuorumInputs(Inputs):
 
 
 def key_inputs(key: Key) -> dict[str, str]:
-    """The key as text, for a step's inputs."""
+    """Return the key as text, for a step's inputs."""
     material = ""
     if key.material:
         material = f"{key.material.kind.value}:{key.material.digest.hex()}:{key.material.by}"
@@ -148,7 +148,7 @@ def key_inputs(key: Key) -> dict[str, str]:
 
 
 def key_of_inputs(inputs: Mapping[str, str]) -> Key:
-    """The key that a step's inputs describe; only its identity and fingerprint are set."""
+    """Return the key that a step's inputs describe; only its identity and fingerprint are set."""
     identity = Identity(ObjectClass(inputs["class"]), bytes.fromhex(inputs["id"]), bytes.fromhex(inputs["label"]))
     kind, _, rest = inputs["material"].partition(":")
     digest, _, by = rest.partition(":")
@@ -159,7 +159,7 @@ def key_of_inputs(inputs: Mapping[str, str]) -> Key:
 
 
 def plan_names(keys: Sequence[Key]) -> Callable[[Key], str]:
-    """How plans name a token's keys: by label, or by URI where the label does not tell them apart."""
+    """Return how plans name a token's keys: by label, or by URI where the label does not tell them apart."""
     namesakes = Counter((key.identity.object_class, key.identity.label) for key in keys)
     uri = exact_uris(keys)
 
@@ -172,12 +172,12 @@ def plan_names(keys: Sequence[Key]) -> Callable[[Key], str]:
 
 
 def kind_of(key: Key) -> str:
-    """The type and class of an object, by which a summary counts it."""
+    """Return the type and class of an object, by which a summary counts it."""
     return f"{key.algorithm} {key.identity.object_class}".strip()
 
 
 def delete_step(key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
-    """A step that destroys one object; `only_on` is its token, or the HSM if no other has it."""
+    """Return a step that destroys one object; `only_on` is its token, or the HSM if no other has it."""
     where = f" on {only_on}" if only_on else ""
     return Step(
         action=KeyAction.DELETE_KEY,
@@ -190,7 +190,7 @@ def delete_step(key: Key, token: ChangedToken, name: str, only_on: str) -> Step:
 
 
 def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes], says: str, why: str = "") -> Step:
-    """A step that changes an object's attributes; `why` is `disable`, `enable` or empty."""
+    """Return a step that changes an object's attributes; `why` is `disable`, `enable` or empty."""
     change = ChangeInputs(place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
     inputs = {**key_inputs(key), **token.inputs, **change.stored()}
     for name, value in wanted.items():
@@ -200,7 +200,7 @@ def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes
 
 
 def value_as_text(name: str, value: object) -> str:
-    """An attribute's value as people type it."""
+    """Return an attribute's value as people type it."""
     if isinstance(value, bytes):
         return f"0x{value.hex()}" if name == "id" else text(value)
     return str(value).lower()
@@ -217,7 +217,7 @@ def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[st
 
 
 def attributes_of_inputs(inputs: Mapping[str, str]) -> dict[str, bool | bytes]:
-    """The attributes that a step sets."""
+    """Return the attributes that a step sets."""
     settings = {name.removeprefix("set:"): value for name, value in inputs.items() if name.startswith("set:")}
     attributes: dict[str, bool | bytes] = {}
     for name, value in settings.items():
@@ -229,7 +229,7 @@ def attributes_of_inputs(inputs: Mapping[str, str]) -> dict[str, bool | bytes]:
 
 
 def identity_after(identity: Identity, wanted: Mapping[str, object]) -> Identity:
-    """An object's identity after these attributes are set."""
+    """Return an object's identity after these attributes are set."""
     label = wanted.get("label")
     key_id = wanted.get("id")
     if isinstance(label, bytes):
@@ -240,13 +240,13 @@ def identity_after(identity: Identity, wanted: Mapping[str, object]) -> Identity
 
 
 def rename_record(key: Key, wanted: Mapping[str, object]) -> dict[str, str]:
-    """The journal record of a rename: the old and the new identity."""
+    """Return the journal record of a rename: the old and the new identity."""
     after = replace(key, identity=identity_after(key.identity, wanted))
     return {**key_inputs(key), **{f"to_{name}": value for name, value in key_inputs(after).items()}}
 
 
 def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[[Key], Disabled | None]:
-    """A function that says when a key was disabled on this token and the uses it had; renames are followed.
+    """Return a function that says when a key was disabled on this token and the uses it had; renames are followed.
 
     The oldest records have no token; they apply to every token.
     """
@@ -277,7 +277,7 @@ def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[
 
 
 def is_only_unwrapper(key: Key, keys: Sequence[Key]) -> bool:
-    """Whether this is the only key that can unwrap; without it, everything that it wrapped is lost."""
+    """Return whether this is the only key that can unwrap; without it, everything that it wrapped is lost."""
     unwrappers = [candidate for candidate in keys if "unwrap" in candidate.attributes]
     return key in unwrappers and len(unwrappers) == 1
 
@@ -307,7 +307,7 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAc
 
 
 def access_of_step(step: Step) -> KeyAccess:
-    """The quorum with which a step creates its key."""
+    """Return the quorum with which a step creates its key."""
     if step.action != KeyAction.MAKE_QUORUM_KEY:
         return OWNER_ONLY
     quorum = _QuorumInputs.of(step.inputs)

@@ -81,7 +81,7 @@ def generate_words(spec: KeySpec, access: KeyAccess) -> list[str]:
 
 
 def unwrap_words(mechanism: Mechanism, template: Mapping[str, bool | int | bytes], access: KeyAccess) -> list[str]:
-    """The words after `key unwrap`, without the unwrapping key and the data.
+    """Return the words after `key unwrap`, without the unwrapping key and the data.
 
     Raises:
         UsageError: The key cannot be created in this way.
@@ -107,7 +107,7 @@ def unwrap_words(mechanism: Mechanism, template: Mapping[str, bool | int | bytes
 
 
 def sign_words(signing: Signing) -> list[str]:
-    """The words after `crypto sign` for a digest, without the key and the data.
+    """Return the words after `crypto sign` for a digest, without the key and the data.
 
     Raises:
         UsageError: hsmctl cannot pass approvals for this algorithm.

@@ -85,7 +85,7 @@ def parse_periods(words: Iterable[str]) -> tuple[Period, ...]:
 def journal_origins(
     records: Iterable[Mapping[str, Any]], cluster_id: str, replica_names: Sequence[str]
 ) -> dict[Identity, KeyOrigin]:
-    """Creation dates from the journal, for keys that hsmctl created or imported on these replicas."""
+    """Return the creation dates from the journal, for keys that hsmctl created or imported on these replicas."""
     origins: dict[Identity, KeyOrigin] = {}
     begun: dict[object, tuple[Identity, datetime]] = {}
     for record in records:
@@ -112,7 +112,7 @@ def journal_origins(
 
 
 def check_origins(sightings: Mapping[Identity, datetime]) -> dict[Identity, KeyOrigin]:
-    """Minimum ages, from the first check that listed each key."""
+    """Return the minimum ages, from the first check that listed each key."""
     return {
         identity: KeyOrigin(at=at, made=False, source=f"first seen by hsmctl on {at:%Y-%m-%d}")
         for identity, at in sightings.items()
@@ -120,7 +120,7 @@ def check_origins(sightings: Mapping[Identity, datetime]) -> dict[Identity, KeyO
 
 
 def ages_of(keys: Sequence[Key], origins: KeyOrigins, now: datetime) -> dict[Key, KeyAge]:
-    """The known ages of a token's keys. A public key has that of its private key; keys with one name have none."""
+    """Return the known ages of a token's keys. A public key has that of its private key; namesakes have none."""
     identity_counts = Counter(key.identity for key in keys)
     ages = {}
     for group in group_pairs(keys):
@@ -167,14 +167,14 @@ def age_check(
 
 
 def _is_here(record: Mapping[str, Any], cluster_id: str, replica_names: Sequence[str]) -> bool:
-    """Whether the key was created on this cluster or token. The cluster's id decides, because HSMs are replaced."""
+    """Return whether the key was created on this cluster or token. HSMs are replaced, so the cluster's id decides."""
     if cluster_id and record.get("cluster_id"):
         return bool(record["cluster_id"] == cluster_id)
     return record.get("on") in replica_names
 
 
 def _created_identity(spec: Mapping[str, Any]) -> Identity:
-    """The identity of the secret key, or of the private key of a pair."""
+    """Return the identity of the secret key, or of the private key of a pair."""
     half = ObjectClass.PRIVATE if spec["kind"] in PAIRED else ObjectClass.SECRET
     return Identity(half, bytes.fromhex(spec["key_id"]), bytes.fromhex(spec["label"]))
 
@@ -186,7 +186,7 @@ def _identity(record: Mapping[str, Any]) -> Identity:
 
 
 def _longest(key: Key, periods: Sequence[Period]) -> timedelta:
-    """The period of the first matching pattern, or NIST's period for the key's use."""
+    """Return the period of the first matching pattern, or NIST's period for the key's use."""
     label = text(key.identity.label)
     for period in periods:
         if fnmatchcase(label, period.pattern):

@@ -35,7 +35,7 @@ class SameUsersInputs(Inputs):
 
 
 def access_like(old: ReportedKey, new_owner: str) -> KeyAccess:
-    """The users and the quorum of a key's replacement; who rotates it can be a user it is only shared with."""
+    """Return the users and the quorum of a key's replacement; who rotates it can be a user it is only shared with."""
     users = tuple(sorted({*old.owners, *old.shared} - {new_owner}))
     return KeyAccess(
         users=users, use_quorum=approvals(old.use_quorum or 0), manage_quorum=approvals(old.manage_quorum or 0)
@@ -43,7 +43,7 @@ def access_like(old: ReportedKey, new_owner: str) -> KeyAccess:
 
 
 def unmet_for_rotation(old: ReportedKey) -> Iterator[Precondition]:
-    """What keeps a new key from getting the quorum and the users of this one."""
+    """Yield what keeps a new key from getting the quorum and the users of this one."""
     name = printable(old.label) or old.reference
     if old.manage_quorum is None:
         yield Precondition(
@@ -81,7 +81,7 @@ def still_same_users(planned: Precondition, old: ReportedKey, new: ReportedKey) 
 
 
 def _unmet_for_quorum(old: ReportedKey, name: str) -> Iterator[Precondition]:
-    """A new key has both quorum values or none, and at least as many users."""
+    """Check the quorum of a new key, which needs both values or none, and at least as many users."""
     values = (approvals(old.use_quorum or 0), approvals(old.manage_quorum or 0))
     users = len({*old.owners, *old.shared})
     if any(values) and not (all(values) and max(values) <= users):

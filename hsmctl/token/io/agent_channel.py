@@ -38,7 +38,7 @@ class Channel(Protocol):
     """A byte channel to an agent, usable until a deadline. Its methods raise OSError, including TimeoutError."""
 
     def read_exactly(self, count: int) -> bytes:
-        """The next `count` bytes; fewer only at the end of the stream."""
+        """Return the next `count` bytes; fewer only at the end of the stream."""
         ...
 
     def write(self, data: bytes) -> None:
@@ -50,7 +50,7 @@ class Channel(Protocol):
         ...
 
     def error_output(self) -> str:
-        """What the library wrote to standard error since the last call."""
+        """Return what the library wrote to standard error since the last call."""
         ...
 
     def close(self) -> None:
@@ -77,7 +77,7 @@ def open_node(address: NodeAddress, authority: Path | None, deadline: float) -> 
 
 @lru_cache(maxsize=8)
 def _contexts(authority: Path, _written: int) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """TLS contexts for all HSMs. The outer certificate is signed by AWS; the inner one proves the HSM's identity.
+    """Build the TLS contexts. The outer certificate is signed by AWS; the inner one proves the HSM's identity.
 
     Raises:
         OSError: The file holds no certificate, or cannot be read.
@@ -92,7 +92,7 @@ def _contexts(authority: Path, _written: int) -> tuple[ssl.SSLContext, ssl.SSLCo
 
 
 def _lab_source_address(host: str) -> str:
-    """The lab's own source address, which is still allowed where faults cut clients off; empty outside the lab."""
+    """Return the lab's own source address, which faults that cut clients off still allow; empty outside the lab."""
     first, second, *_ = f"{host}..".split(".")
     if first == "127" and second:
         return f"127.{second}.0.1"
@@ -125,7 +125,7 @@ def _is_lab_placeholder(path: str) -> bool:
 
 
 def _digest(path: str, environment: Mapping[str, str]) -> str:
-    """The lock's name, one for each module and configuration. SoftHSM's configuration is SOFTHSM2_CONF."""
+    """Return the lock's name, one for each module and configuration. SoftHSM's configuration is SOFTHSM2_CONF."""
     configuration = environment.get("SOFTHSM2_CONF", "")
     both = os.path.realpath(path), configuration and os.path.realpath(configuration)
     return hashlib.sha256("\0".join(both).encode()).hexdigest()[:32]
@@ -163,7 +163,7 @@ class _Child:
         _RUNNING.add(self)
 
     def read_exactly(self, count: int) -> bytes:
-        """The next `count` bytes, never fewer: the agent does not end before its parent does."""
+        """Return the next `count` bytes, never fewer: the agent does not end before its parent does."""
         parts = bytearray()
         while len(parts) < count:
             self._set_timeout()
@@ -186,7 +186,7 @@ class _Child:
         self._deadline = deadline
 
     def error_output(self) -> str:
-        """The end of what the process wrote to standard error since the last call."""
+        """Return the end of what the process wrote to standard error since the last call."""
         before = self._reported
         self._reported = os.fstat(self._complaints.fileno()).st_size
         return self._written_since(before)
@@ -227,7 +227,7 @@ class _Child:
         self._socket.settimeout(left)
 
     def _last_error_line(self) -> str:
-        """The last line that the process wrote to standard error."""
+        """Return the last line that the process wrote to standard error."""
         return self._written_since(0).rpartition("\n")[2]
 
     def _written_since(self, offset: int) -> str:

@@ -43,7 +43,7 @@ class SignatureVerifier:
         return True
 
     def certify(self, certificate: bytes) -> Certified:
-        """The key in a certificate. An unreadable certificate is treated as one that may be a CA's."""
+        """Return the key in a certificate. An unreadable certificate is treated as one that may be a CA's."""
         try:
             read = x509.load_der_x509_certificate(certificate)
             return Certified(point=_point(read), authority=_is_authority(read))
@@ -59,7 +59,7 @@ class SignatureVerifier:
 
 @lru_cache(maxsize=4096)
 def _public_key(curve: str, point: bytes) -> ec.EllipticCurvePublicKey:
-    """The key of a point, inside an OCTET STRING as PKCS#11 requires, or bare as some tokens store it.
+    """Return the key of a point, inside an OCTET STRING as PKCS#11 requires, or bare as some tokens store it.
 
     Raises:
         KeyError: The curve is not supported.
@@ -77,7 +77,7 @@ def _point(certificate: x509.Certificate) -> bytes | None:
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:
-    """Whether the basic constraints mark a CA."""
+    """Return whether the basic constraints mark a CA."""
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except x509.ExtensionNotFound:

@@ -17,12 +17,12 @@ class NoPython(Unprepared):
 
 
 def install_packages_command(host: str) -> Command:
-    """The command that installs python-pkcs11 on a host, and changes nothing else."""
+    """Return the command that installs python-pkcs11 on a host, and changes nothing else."""
     return Command("client fix", host, cluster=None, options={"--packages-only": True})
 
 
 def newer_python_fix(system: str, release: str) -> str:
-    """How a system gets Python 3.9 or newer; it is given by ID and VERSION_ID of /etc/os-release."""
+    """Return how a system gets Python 3.9 or newer; it is given by ID and VERSION_ID of /etc/os-release."""
     major = release.partition(".")[0]
     if (system, major) == ("amzn", "2"):
         return "Amazon Linux 2 has no package of it; use a host with Amazon Linux 2023 for keys"

@@ -65,7 +65,7 @@ class Signing:
 
 
 def signing_algorithms(key: Key) -> tuple[str, ...]:
-    """The algorithms with which a key of this type can sign, the default first."""
+    """Return the algorithms with which a key of this type can sign, the default first."""
     if key.curve == "X25519":
         return ()
     return _MACS.get(key.key_type, ("hmac",) if _is_secret(key) else ())
@@ -85,7 +85,7 @@ def is_weak_hash(key: Key, digest: str) -> bool:
 
 
 def signing_method(key: Key, algorithm: str | None, digest: str) -> Signing:
-    """How the key signs with this algorithm, or with the default for its type.
+    """Return how the key signs with this algorithm, or with the default for its type.
 
     Raises:
         UsageError: The key's type does not support the algorithm.
@@ -112,7 +112,7 @@ def signing_method(key: Key, algorithm: str | None, digest: str) -> Signing:
 
 
 def signature_input(how: Signing, parts: Iterable[bytes], *, prehashed: bool) -> bytes:
-    """The token's input for a signature: the digest of the data, or the data itself if it already is a digest.
+    """Return the token's input for a signature: the digest of the data, or the data itself if it already is a digest.
 
     Raises:
         UsageError: The given digest has the wrong length.
@@ -134,7 +134,7 @@ def signature_input(how: Signing, parts: Iterable[bytes], *, prehashed: bool) ->
 
 
 def at_most(parts: Iterable[bytes], most: int) -> bytes:
-    """All of the data, or one byte more than `most` if it is longer; the rest is not read."""
+    """Return all of the data, or one byte more than `most` if it is longer; the rest is not read."""
     data = b""
     for part in parts:
         data += part
@@ -144,7 +144,7 @@ def at_most(parts: Iterable[bytes], most: int) -> bytes:
 
 
 def _written_digest(data: bytes) -> bytes:
-    """The digest in a line of sha256sum or `openssl dgst`, or in hex alone; other data unchanged."""
+    """Return the digest in a line of sha256sum or `openssl dgst`, or in hex alone; other data unchanged."""
     text = decoded(data, "the digest", strict=False).strip()
     found = re.fullmatch(r"(?:.*= )?((?:[0-9a-fA-F]{2}){20,})(?: [ *].+)?", text)
     if found:
@@ -153,7 +153,7 @@ def _written_digest(data: bytes) -> bytes:
 
 
 def _hmac_name(key: Key, digest: str) -> str:
-    """CKM_*_HMAC for the hash. A key type for one hash always uses that hash."""
+    """Return the name CKM_*_HMAC for the hash. A key type for one hash always uses that hash."""
     own = key.key_type.removesuffix("-HMAC") if key.key_type.endswith("-HMAC") else digest.upper()
     return f"{'SHA_1' if own == 'SHA1' else own}_HMAC"
 
@@ -202,7 +202,7 @@ def ctr_crypted(parts: Iterable[bytes], counter: bytes, once: Piece) -> Iterator
 
 
 def new_iv(algorithm: str) -> bytes:
-    """A new random IV. For CTR, the second half counts from zero, so that no two messages use the same block."""
+    """Return a new random IV. For CTR, the second half counts from zero, so that no two messages use the same block."""
     if algorithm == "aes-ctr":
         return secrets.token_bytes(8) + bytes(8)
     return secrets.token_bytes(BLOCK)
@@ -220,7 +220,7 @@ def _remove_padding(data: bytes) -> bytes:
 
 
 def _pieces(parts: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
-    """The data in pieces of whole blocks, and whether a piece is the last, which may be shorter or empty."""
+    """Yield the data in pieces of whole blocks, and whether a piece is the last, which may be shorter or empty."""
     waiting = b""
     for part in parts:
         waiting += part

@@ -88,7 +88,7 @@ class Identity(NamedTuple):
     label: bytes
 
     def __str__(self) -> str:
-        """The label; the id if there is no label."""
+        """Return the label; the id if there is no label."""
         if self.label or self.key_id:
             return text(self.label) or f"id:{self.key_id.hex()}"
         return "(no label)"
@@ -179,7 +179,7 @@ class Key:
 
     @property
     def algorithm(self) -> str:
-        """The type with its size or curve: AES-256, RSA-2048, EC P-256."""
+        """Return the type with its size or curve: AES-256, RSA-2048, EC P-256."""
         if self.curve:
             return f"{self.key_type} {self.curve}"
         if self.bits and self.key_type:
@@ -251,7 +251,7 @@ def check_spec(spec: KeySpec) -> None:
 
 
 def text(raw: bytes) -> str:
-    r"""A token's bytes as one printable line: UTF-8 where possible, `\xNN` for other bytes and control characters."""
+    r"""Decode a token's bytes to one printable line: UTF-8, with `\xNN` for other bytes and control characters."""
     decoded = raw.decode("utf-8", errors="surrogateescape")
     if decoded.isprintable():
         return decoded
@@ -259,10 +259,10 @@ def text(raw: bytes) -> str:
 
 
 def _escape_character(char: str) -> str:
-    """The bytes of a character that cannot be printed, as escape sequences."""
+    """Return the bytes of a character that cannot be printed, as escape sequences."""
     return "".join(f"\\x{byte:02x}" for byte in char.encode("utf-8", errors="surrogateescape"))
 
 
 def is_kms_label(label: str) -> bool:
-    """Whether this is the label of a key store's key: KMS writes the ARN of its key there (KMS developer guide)."""
+    """Return whether this is the label of a key store's key: KMS writes its ARN there (KMS developer guide)."""
     return label.startswith("arn:aws") and ":kms:" in label

@@ -28,17 +28,17 @@ class KeyUnavailable(Conflict):
 
 
 def waiting_for(work: str) -> str:
-    """What a progress line says while the check may hold up the work."""
+    """Return what a progress line says while the check may hold up the work."""
     return f"waiting for {work}; the key availability check can take 87 s"
 
 
 def one_hsm_fix(component: str) -> str:
-    """What to do if the component, `cli` or `pkcs11`, has a single HSM."""
+    """Return what to do if the component, `cli` or `pkcs11`, has a single HSM."""
     disable = f"run configure-{component} --disable-key-availability-check on the client host"
     return f"{disable}, or get a second HSM to answer: " + Command("status", cluster=SAME_CLUSTER)
 
 
 def with_likely_cause(time_out: Unreachable) -> Unreachable:
-    """A time-out of work on keys, with the check as a possible cause."""
+    """Return a time-out of work on keys, with the check as a possible cause."""
     fix = "add --timeout 2m to get its answer, or look for such keys: " + Command("sync check", cluster=SAME_CLUSTER)
     return type(time_out)(time_out.what, f"{time_out.why}; {_SLOW_REFUSAL}", fix)

@@ -36,7 +36,7 @@ class KeyGroup(NamedTuple):
 
 
 def group_pairs(keys: Iterable[Key]) -> list[KeyGroup]:
-    """The objects of one token in their order, with each public key moved to its private key. Takes linear time."""
+    """Group a token's objects in their order, each public key with its private key. This takes linear time."""
     keys = tuple(keys)
     private, public = (
         {index: key for index, key in enumerate(keys) if key.identity.object_class is half}
@@ -57,19 +57,19 @@ def group_pairs(keys: Iterable[Key]) -> list[KeyGroup]:
 
 
 def group_of(key: Key, keys: Iterable[Key]) -> KeyGroup:
-    """The group of one of a token's objects."""
+    """Return the group of one of a token's objects."""
     return next((each for each in group_pairs(keys) if key == each.key or key in each.public), KeyGroup(key))
 
 
 def other_halves(chosen: Iterable[Key], keys: Iterable[Key]) -> list[Key]:
-    """The halves that are missing from the chosen objects; none for a pair whose public key is in doubt."""
+    """Return the halves that are missing from the chosen objects; none for a pair whose public key is in doubt."""
     named = set(chosen)
     pairs = ((key, *public) for key, public, _ in group_pairs(keys) if len(public) == 1)
     return [half for pair in pairs if named.intersection(pair) for half in pair if half not in named]
 
 
 def with_unknown_half(chosen: Iterable[Key], keys: Iterable[Key]) -> Iterator[Key]:
-    """The chosen objects whose other half may be on the token, but cannot be told from the listing."""
+    """Yield the chosen objects whose other half may be on the token, but cannot be told from the listing."""
     named = set(chosen)
     groups = group_pairs(keys)
     yield from (key for each in groups if len(each.public) > 1 for key in (each.key, *each.public) if key in named)
@@ -82,7 +82,7 @@ def with_unknown_half(chosen: Iterable[Key], keys: Iterable[Key]) -> Iterator[Ke
 
 
 def may_be_pair(private: Key, public: Key) -> bool:
-    """Whether nothing in the listing shows that the two belong to different pairs."""
+    """Return whether nothing in the listing shows that the two belong to different pairs."""
     if (private.key_type, private.curve) != (public.key_type, public.curve):
         return False
     for value in (_public_value, _check_value):
@@ -92,7 +92,7 @@ def may_be_pair(private: Key, public: Key) -> bool:
 
 
 def _evidence(private: Key, public: Key) -> JoinedBy | None:
-    """The value that both halves show."""
+    """Return the value that both halves show."""
     if _public_value(private) and _public_value(public):
         return JoinedBy.PUBLIC_VALUE
     return JoinedBy.CHECK_VALUE if _check_value(private) and _check_value(public) else None

@@ -80,7 +80,7 @@ _SETTABLE = (*USES, "private", "sensitive", "extractable", "wrap_with_trusted", 
 
 
 def possible_uses(key_type: str, object_class: ObjectClass) -> tuple[str, ...]:
-    """The uses that a key of this type can have: generic secrets and keys on curves neither encrypt nor wrap."""
+    """Return the uses that a key of this type can have: generic secrets and keys on curves neither encrypt nor wrap."""
     ciphers = key_type not in ("GENERIC", "EC", "EDWARDS", "ED25519", "ML-DSA")
     return tuple(use for use in POSSIBLE_USES[object_class] if ciphers or use in ("sign", "verify", "derive"))
 
@@ -96,7 +96,7 @@ def purposes_of(kind: KeyKind) -> tuple[Purpose, ...]:
 def attributes_for(
     kind: KeyKind, purpose: Purpose | None = None, named: Mapping[str, bool] | None = None
 ) -> dict[str, dict[str, bool]]:
-    """The attributes of a new key by half.
+    """Return the attributes of a new key by half.
 
     `public.encrypt` sets an attribute of the public key; without a prefix, the name
         applies to the private or secret key.
@@ -122,7 +122,7 @@ def attributes_for(
 
 
 def attributes_of_half(half: str, named: Mapping[str, bool]) -> dict[str, bool]:
-    """The attributes of an object that is imported without its other half; names without a prefix apply to this half.
+    """Return the attributes of a half that is imported alone; names without a prefix apply to this half.
 
     Raises:
         UsageError: An attribute belongs to the other half, or this half cannot have it.
@@ -151,14 +151,14 @@ def check_extractable(told: Mapping[str, bool], *, extractable: bool) -> None:
 
 
 def with_secret_defaults(named: Mapping[str, bool], *, extractable: bool) -> dict[str, bool]:
-    """The named attributes, with the defaults of a secret key for those that are missing."""
+    """Return the named attributes, with the defaults of a secret key for those that are missing."""
     told = {name.rpartition(".")[2] for name in named}
     usual = {"sensitive": True, "extractable": extractable}
     return {**{name: value for name, value in usual.items() if name not in told}, **named}
 
 
 def attribute_warnings(named: Mapping[str, bool], keys: Iterable[Key]) -> Iterator[str]:
-    """Warnings about named attributes: values that the token did not apply, and keys that are not sensitive."""
+    """Warn about named attributes: values that the token did not apply, and keys that are not sensitive."""
     for key in keys:
         object_class = key.identity.object_class
         for name, value in named.items() if object_class in HALVES else ():
@@ -197,7 +197,7 @@ def parse_attributes(words: Iterable[str]) -> dict[str, bool]:
 
 
 def _half_and_attribute(name: str, halves: tuple[str, ...]) -> tuple[str, str]:
-    """The half that an attribute belongs to, and its name."""
+    """Return the half that an attribute belongs to, and its name."""
     half, _, attribute = name.rpartition(".")
     if half and half not in halves:
         raise UsageError(f"--attr {name}", f"the key pair has no {half} key", f"--attr {halves[0]}.{attribute}=true")

@@ -31,7 +31,7 @@ class LibrarySetup:
 
     @property
     def refuses_every_key(self) -> bool:
-        """Whether the key availability check is on, and the cluster is known to have too few HSMs for it."""
+        """Return whether the key availability check is on, and the cluster is known to have too few HSMs for it."""
         return self.checks_availability and self.hsms is not None and self.hsms < NEEDED_HSMS
 
 
@@ -51,7 +51,7 @@ class SlotInfo(NamedTuple):
 
 
 def only_slot(replica: Replica, slots: Sequence[SlotInfo]) -> SlotInfo:
-    """The slot that the library has with the private configuration.
+    """Return the slot that the library has with the private configuration.
 
     Raises:
         Unreachable: it has none or several, so it has not followed that configuration.

@@ -55,14 +55,14 @@ Spread = Callable[[Callable[[Inventory], tuple[Key, ...]], Iterable[Inventory]],
 
 
 def challenge(nonce: bytes, identity: Identity) -> bytes:
-    """The input for this key in the run with this nonce; the agent computes the same value."""
+    """Return the input for this key in the run with this nonce; the agent computes the same value."""
     number = _CLASSES[identity.object_class].to_bytes(4, "big")
     name = number + len(identity.key_id).to_bytes(4, "big") + identity.key_id + identity.label
     return hashlib.sha256(b"hsmctl proof v1" + nonce + name).digest()
 
 
 def usable(inventory: Inventory) -> frozenset[Identity]:
-    """The keys that can be used for a proof: private and secret keys."""
+    """Return the keys that can be used for a proof: private and secret keys."""
     return frozenset(key.identity for key in inventory.keys if key.identity.object_class in _CLASSES)
 
 
@@ -73,7 +73,7 @@ def refusals(
     certify: Certify,
     without_quorum: Container[Identity] = (),
 ) -> Mapping[Identity, str]:
-    """The keys that must not be used, and why. If several keys share an identity, a reason against one applies to all.
+    """Return the keys that must not be used, and why. A reason against one applies to all with its identity.
 
     The inventory must include certificates. On CloudHSM only keys that are known to be `without_quorum` are used.
     """
@@ -94,7 +94,7 @@ def refusals(
 
 
 def refused(inventory: Inventory, why: Mapping[Identity, str]) -> Inventory:
-    """The inventory, with the reason added to each key that was not used."""
+    """Return the inventory, with the reason added to each key that was not used."""
     return replace(
         inventory,
         keys=tuple(
@@ -141,7 +141,7 @@ _OTHER_USES = frozenset(("encrypt", "decrypt", "sign", "derive"))
 def _reasons_against(
     key: Key, user: str, permission: ProofPermission, *, authority: bool, guarded: bool
 ) -> Iterable[tuple[bool, str]]:
-    """The possible reasons against using a key, and whether each applies."""
+    """Yield the possible reasons against using a key, and whether each applies."""
     label = text(key.identity.label)
     yield user.lower() == "kmsuser" or is_kms_label(label), "it belongs to kmsuser"
     yield not any(fnmatchcase(label, pattern) for pattern in permission.patterns), "it is not listed in deep_allow"
@@ -163,7 +163,7 @@ _MOST_GUESSES = 20
 
 
 def _public_halves(inventories: Sequence[Inventory], certify: Certify) -> _Halves:
-    """All public points in the inventories."""
+    """Return all public points in the inventories."""
     halves: dict[tuple[bytes | None, bytes | None], dict[bytes, None]] = {}
     for inventory in inventories:
         for key in inventory.keys:
@@ -179,7 +179,7 @@ def _public_halves(inventories: Sequence[Inventory], certify: Certify) -> _Halve
 
 
 def _differently_named(inventory: Inventory, named: Container[object]) -> list[tuple[Key, Key]]:
-    """The keys that have signed and whose id and label no public key has, each with those that may be its own."""
+    """Return the keys that signed and whose id and label no public key has, each with its possible public keys."""
     signed = (
         key for key in inventory.keys if key.proof and key.proof.kind is ProofKind.SIGNATURE and any(key.identity[1:])
     )
@@ -195,7 +195,7 @@ def _differently_named(inventory: Inventory, named: Container[object]) -> list[t
 
 
 def _point(key: Key, certify: Certify) -> bytes | None:
-    """The public point of an object."""
+    """Return the public point of an object."""
     match key.proof:
         case Proof(kind=ProofKind.PUBLIC, value=point):
             return point
@@ -205,7 +205,7 @@ def _point(key: Key, certify: Certify) -> bytes | None:
 
 
 def _match_keys(identity: Identity) -> list[tuple[bytes | None, bytes | None]]:
-    """The keys for matching the halves of a pair, the most specific first; an empty id or label matches nothing."""
+    """Return the values that match the halves of a pair, most specific first; an empty id or label matches none."""
     key_id = identity.key_id or None
     label = identity.label or None
     return [name for name in dict.fromkeys([(key_id, label), (key_id, None), (None, label)]) if any(name)]
@@ -250,7 +250,7 @@ class _SignatureVerification:
         return key
 
     def _candidates(self, identity: Identity) -> list[bytes]:
-        """The public points that may belong to a private key, the most likely first."""
+        """Return the public points that may belong to a private key, the most likely first."""
         return list(dict.fromkeys(point for name in _match_keys(identity) for point in self._halves.get(name, ())))
 
     def _with_digest_proof(self, key: Key, proof: Proof, output: bytes) -> Key:

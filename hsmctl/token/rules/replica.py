@@ -41,35 +41,35 @@ class Replica:
 
     @classmethod
     def through_cli(cls, cluster_id: str, user: str) -> Replica:
-        """A cluster without a token, for what cloudhsm-cli does alone."""
+        """Return a cluster without a token, for what cloudhsm-cli does alone."""
         return cls(name=cluster_id, address=CLI_ADDRESS, cluster_id=cluster_id, user=user)
 
     @classmethod
     def implied(cls, cluster_id: str) -> Replica:
-        """The token that a cluster has without an entry: CloudHSM's library on a client host that serves it."""
+        """Return the token that a cluster has without an entry: CloudHSM's library on a client host that serves it."""
         return cls(name=cluster_id, address=IMPLIED_ADDRESS, cluster_id=cluster_id)
 
     @property
     def is_implied(self) -> bool:
-        """Whether it is the token that a cluster has without an entry."""
+        """Return whether it is the token that a cluster has without an entry."""
         return self.address == IMPLIED_ADDRESS
 
     @property
     def is_cli_only(self) -> bool:
-        """Whether it is a cluster that is reached through cloudhsm-cli alone."""
+        """Return whether it is a cluster that is reached through cloudhsm-cli alone."""
         return self.address == CLI_ADDRESS
 
     def __str__(self) -> str:
-        """The name, as messages print it."""
+        """Return the name, as messages print it."""
         return self.name
 
     @property
     def is_single_hsm(self) -> bool:
-        """Whether it is one HSM of a cluster, as only a lab offers it; CloudHSM's library shows all as one token."""
+        """Return whether it is one HSM of a cluster, as only a lab offers; CloudHSM's library shows all as one."""
         return self.address.startswith("tls:")
 
     def lasting(self, serial: str) -> str:
-        """A permanent id of the token: its cluster id, or else its serial number.
+        """Return a permanent id of the token: its cluster id, or else its serial number.
 
         A token without a serial number has only its name, which is valid in this context only.
         """
@@ -92,29 +92,29 @@ class Inventory:
 
     @property
     def by_user(self) -> Mapping[str, tuple[Key, ...]]:
-        """What each user sees, by its name in lower case."""
+        """Return what each user sees, by its name in lower case."""
         return self.keys_by_user or {self.user.lower(): self.keys}
 
     @property
     def users(self) -> tuple[str, ...]:
-        """The users whose keys it has, in lower case."""
+        """Return the users whose keys it has, in lower case."""
         return tuple(self.by_user)
 
     @property
     def key_count(self) -> int:
-        """Its keys as AWS counts them: without certificates and data objects."""
+        """Count its keys as AWS does: without certificates and data objects."""
         return sum(key.identity.object_class in _KEY_CLASSES for key in self.keys)
 
     @property
     def total_keys(self) -> int | None:
-        """The same for `total`."""
+        """Return `total` without certificates and data objects."""
         if self.total is None:
             return None
         return self.total - len(self.keys) + self.key_count
 
     @property
     def gap(self) -> str:
-        """How many objects could not be read, and why; empty if all were."""
+        """Return how many objects could not be read, and why; empty if all were."""
         if not self.unreadable:
             return ""
         return f"{counted(len(self.unreadable), 'object')} could not be read ({self.unreadable[0]})"
