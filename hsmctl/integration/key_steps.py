@@ -68,7 +68,7 @@ class KeyPlanner:
     options: IntegrationOptions
 
     def with_keys(self, integration: Integration) -> Integration:
-        """The integration with its keys; a key whose certificate is still to be made has none.
+        """Return the integration with its keys; a key whose certificate is still to be made has none.
 
         Raises:
             UsageError: the options name no keys that go together.
@@ -86,7 +86,7 @@ class KeyPlanner:
         return replace(integration, keys=tuple(keys))
 
     def preconditions(self, integration: Integration) -> Iterator[Precondition]:
-        """What must hold for the keys that exist."""
+        """Yield what must hold for the keys that exist."""
         now = self.connection.clock.now()
         for key in (each for each in integration.keys if each.identity in self.hsm.listed):
             if integration.product in CERTIFIED:
@@ -105,14 +105,14 @@ class KeyPlanner:
                 )
 
     def warnings(self, integration: Integration) -> Iterator[str]:
-        """The issuers that are missing."""
+        """Yield the issuers that are missing."""
         for key in (each for each in integration.keys if each.certificate):
             found = chain_finding(integration, key, key.certificate, self.connection.clock.now())
             if found.level is FindingLevel.WARN:
                 yield f"{found.says} (" + found.fix + ")"
 
     def steps(self, integration: Integration) -> Iterator[Step]:
-        """The steps for each key."""
+        """Yield the steps for each key."""
         for key in integration.keys:
             inputs = ServiceKeyInputs(key=key.label).stored()
             if key.identity not in self.hsm.listed:
@@ -175,7 +175,7 @@ class KeyPlanner:
         raise Conflict(f"no certificate for {key.label}", why, "--csr-out FOLDER writes a request for this key")
 
     def _pem(self, name: str, data: bytes) -> str:
-        """Only the certificates of a file, which may hold a private key too."""
+        """Return only the certificates of a file, which may hold a private key too."""
         try:
             found = KeyFormats().certificates(data)
         except UsageError as error:
@@ -203,7 +203,7 @@ class KeyPlanner:
         return Step(action=IntegrationAction.ISSUE_CERTIFICATE, says=says, inputs=inputs.stored())
 
     def _ca_certificate(self, integration: Integration) -> str:
-        """The CA's certificate and then any others. It is looked up now, before any key is created."""
+        """Return the CA's certificate and then any others. It is looked up now, before any key is created."""
         source = self.options.certificates
         connection = self.connection
         if not integration.server_names:
@@ -253,7 +253,7 @@ class ServiceKeyStep:
         return {}
 
     def _signed_by_ca(self, ca_key: str) -> bytes:
-        """The key of the CA is used as the crypto user of the context."""
+        """Sign the certificate with the CA's key, as the crypto user of the context."""
         inputs = self._inputs
         issuer = self.connection.use(CertificateIssuer)
         replicas = find_replicas(self.connection, "", inputs.ca_token) if inputs.ca_token else self.hsm.replicas

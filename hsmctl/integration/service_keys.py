@@ -48,7 +48,7 @@ SECONDS = 60.0
 
 
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
-    """The HSMs of a cluster of the lab, one token of the context, or the token that a cluster has without an entry."""
+    """Return the HSMs of a lab's cluster, one token of the context, or the implied token of a cluster."""
     if connection.context.conveniences.hsms_are_tokens and not token:
         if hsms := connection.replicas(connection.account.only(cluster or None)):
             return hsms
@@ -81,13 +81,13 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
 
 
 def open_keys(connection: Connection, integration: Integration, password_file: str) -> ServiceKeys:
-    """The keys of an integration. The password of another crypto user than the context's is in the file, or typed."""
+    """Open an integration's keys. The password of another user than the context's is in the file, or typed."""
     replicas = find_replicas(connection, integration.cluster_id, integration.token)
     return ServiceKeys(connection, replicas, login_of(connection, replicas[0], integration.crypto_user, password_file))
 
 
 def planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKeys:
-    """The keys of a step, after a login: a resumed operation reads the context and the password anew."""
+    """Return the keys of a step, after a login: a resumed operation reads the context and the password anew."""
     one = change.integration
     hsm = open_keys(connection, one, change.password_file)
     facts = hsm.describe_token()
@@ -100,7 +100,7 @@ def planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKe
 
 
 def login_of(connection: Connection, replica: Replica, user: str, password_file: str) -> Login:
-    """The login of a crypto user; raises UsageError if it would certainly be refused."""
+    """Return the login of a crypto user; raises UsageError if it would certainly be refused."""
     own = connection.login_entry(replica).user
     prompt = Prompt(PromptKind.PASSWORD, user)
     if user == own:
@@ -118,7 +118,7 @@ def login_of(connection: Connection, replica: Replica, user: str, password_file:
 
 
 def name_of(key: ServiceKey) -> KeyName:
-    """The name that finds a key on its token."""
+    """Return the name that finds a key on its token."""
     identity = key.identity
     return KeyName(text=key.label, uri=Uri(label=identity.label, key_id=identity.key_id))
 
@@ -133,17 +133,17 @@ class ServiceKeys:
 
     @property
     def pin(self) -> str:
-        """The PIN of PKCS#11."""
+        """Return the PIN of PKCS#11."""
         return f"{self.login.user}{':' if self.login.user else ''}{self.login.password.reveal()}"
 
     @property
     def certificates(self) -> KeyCertificates:
-        """Makes requests and certificates as this user."""
+        """Return the service that makes requests and certificates as this user."""
         return self._as_user.use(KeyCertificates)
 
     @cached_property
     def readings(self) -> Sequence[Reading]:
-        """What each replica lists, read once; raises the first error if none could be read."""
+        """Return what each replica lists, read once; raises the first error if none could be read."""
         readings = list(self._as_user.use(ReplicaChecks).readings(self.replicas, seconds=SECONDS / 2))
         if isinstance(first := readings[0].outcome, Failed) and not any(isinstance(r.outcome, Ok) for r in readings):
             raise first.error
@@ -151,7 +151,7 @@ class ServiceKeys:
 
     @cached_property
     def listed(self) -> dict[Identity, Key]:
-        """The keys that any replica lists."""
+        """Return the keys that any replica lists."""
         return listed_keys(self.readings)
 
     def key_name(self, text: str) -> KeyName:
@@ -159,11 +159,11 @@ class ServiceKeys:
         return self._as_user.use(KeyReferences).resolve(self.replicas, KeyName.parse(text), SECONDS)
 
     def describe_token(self) -> TokenFacts:
-        """What the token says about itself, after a login."""
+        """Return what the token says about itself, after a login."""
         return self._as_user.token_opener.look(self.replicas, SECONDS, lambda _, token: token.objects.describe())
 
     def public_key(self, key: ServiceKey) -> str:
-        """The public key as the HSM gives it, PEM."""
+        """Return the public key as the HSM gives it, PEM."""
         return self.certificates.public(self.replicas, name_of(key), seconds=SECONDS)[1].decode()
 
     def check_label(self, key: ServiceKey) -> None:
@@ -181,7 +181,7 @@ class ServiceKeys:
         self._as_user.use(Keys).generate(self.replicas, spec, seconds=SECONDS)
 
     def store_certificates(self, key: ServiceKey) -> None:
-        """SunPKCS11 shows a key only if exactly one certificate has its id, and looks for its issuers on the token."""
+        """Store a key's chain: SunPKCS11 needs exactly one certificate with its id, and the issuers on the token."""
         own, *issuers = KeyFormats().certificates(key.certificate.encode())
         with self._as_user.token_opener.opened(self.replicas, SECONDS) as (_, token):
             for issuer in issuers:
@@ -190,7 +190,7 @@ class ServiceKeys:
             _replace_certificate(token, own, key.identity.label, key.identity.key_id)
 
     def presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
-        """Whether the keys are on every HSM. Of a cluster that is reached as one token, only cloudhsm-cli knows."""
+        """Check that the keys are on every HSM. Of a cluster that is one token, only cloudhsm-cli knows that."""
         yield from (presence_finding(identity, self.readings) for identity in identities)
         first = self.replicas[0]
         if identities and first.cluster_id and not first.is_single_hsm:
@@ -200,7 +200,7 @@ class ServiceKeys:
                 yield unread("coverage", error)
 
     def references(self, keys: Sequence[ServiceKey]) -> dict[str, str]:
-        """The reference PEM file of each key, by its kind; raises Conflict unless each is listed once."""
+        """Return the reference PEM file of each key, by its kind; raises Conflict unless each is listed once."""
         with self._session() as (session, _):
             return {key.kind: session.reference_pem(_only(key, _reported_keys(session, key.identity))) for key in keys}
 
@@ -211,7 +211,7 @@ class ServiceKeys:
 
     @contextmanager
     def _session(self) -> Iterator[tuple[CliSession, int]]:
-        """A session of cloudhsm-cli, and the number of HSMs that it is connected to."""
+        """Open a session of cloudhsm-cli, and the number of HSMs that it is connected to."""
         with self.connection.console.open(self.replicas[0].cluster_id) as console:
             connected = len(console.hsms())
             with console.login(self.login, Role.CRYPTO_USER) as session:

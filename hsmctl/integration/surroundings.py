@@ -31,7 +31,7 @@ class Surroundings:
     integration: Integration
 
     def findings(self) -> Iterator[Finding]:
-        """Everything that is checked."""
+        """Yield the result of every check."""
         try:
             yield from self._cluster()
         except HsmctlError as error:
@@ -40,7 +40,7 @@ class Surroundings:
             yield from self._oracle()
 
     def needed_files(self) -> list[str]:
-        """The files that every worker reads when it loads the library."""
+        """Return the files that every worker reads when it loads the library."""
         one = self.integration
         files = [self.integration.module]
         for component in self.connection.clients.look(one.host).components if one.on_cloudhsm else ():

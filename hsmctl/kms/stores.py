@@ -212,7 +212,7 @@ class KeyStores(Service):
         return replace(plan, subject=store.store_id, warnings=(*plan.warnings, stays))
 
     def runners(self) -> Mapping[str, Runner]:
-        """The runners for one operation. Only they hold the password that they set; this service lives longer."""
+        """Return the runners for one operation. Only they hold the password they set; this service lives longer."""
         passwords: NewPasswords = {}
         admin_secrets = self.use(Admins).secrets
         return {
@@ -305,7 +305,7 @@ class KeyStores(Service):
         return replace(access.step(KmsAction.SET_KMS_USER, says, Effect.CHANGE, inputs), preconditions=ready)
 
     def _password_words(self, cluster_id: str, renewed: PasswordStorage | None) -> str:
-        """Which password kmsuser gets."""
+        """Return which password kmsuser gets."""
         if renewed:
             return f"set a random password for {KMS_USER}, which replaces the one in {renewed.says}"
         passwords = self.use(Passwords)
@@ -317,7 +317,7 @@ class KeyStores(Service):
         return f"set a random password for {KMS_USER}, saved first in {passwords.says(place, KMS_USER)}"
 
     def _stored_password(self, cluster_id: str) -> PasswordStorage | None:
-        """The storage that holds a password of kmsuser, if hsmctl can replace it there."""
+        """Return the storage that holds a password of kmsuser, if hsmctl can replace it there."""
         place = self.use(Passwords).place(KMS_USER, "", cluster_id)
         if place in ("", FROM_CONTEXT):
             return None
@@ -333,7 +333,7 @@ class KeyStores(Service):
         return (replace(unused, problem="enabled KMS keys would stop working", fix=fix, waiver="--allow-outage"),)
 
     def _can_move(self, store: KeyStore, to: Cluster) -> Iterator[Precondition]:
-        """The new cluster is a clone of the old one, and its backup is younger than all keys, as far as both exist."""
+        """Check that the new cluster is a clone of the old one, from a backup younger than all keys, if both exist."""
         if old := self._checks.cluster(store):
             what = f"{to.cluster_id} is a clone of {old.cluster_id}"
             fix: str = Command("backup list", cluster=old.cluster_id)
@@ -363,7 +363,7 @@ class KeyStores(Service):
         required: Sequence[Precondition],
         safety: Sequence[Precondition] = (),
     ) -> Plan:
-        """A plan; `required` is what KMS checks too, `safety` what only hsmctl checks."""
+        """Return a plan; `required` is what KMS checks too, `safety` what only hsmctl checks."""
         warnings = tuple(f"could not check whether {each.what}: {each.why}" for each in required if each.unknown)
         known = tuple(each for each in required if not each.unknown)
         plan = self.connection.plan("kms", title, None, planned, (*known, *safety), warnings=warnings)
@@ -507,7 +507,7 @@ class KeyStores(Service):
 
 
 def _waivable(required: Sequence[Precondition]) -> tuple[Precondition, ...]:
-    """The requirements, which the operator can leave for KMS to judge."""
+    """Return the requirements, which the operator can leave for KMS to judge."""
     return tuple(replace(each, waiver="--allow-failure") for each in required)
 
 
@@ -569,7 +569,7 @@ def delete_step(store: KeyStore) -> Step:
 
 
 def last_error(store: KeyStore, journal: Journal) -> str:
-    """The ConnectionErrorCode that is not repaired yet. KMS forgets it on disconnecting; the journal keeps it."""
+    """Return the unrepaired ConnectionErrorCode. KMS forgets it on disconnecting; the journal keeps it."""
     if store.state != DISCONNECTED:
         return store.error
     own = (
@@ -590,7 +590,7 @@ def _store_id(step: Step) -> str:
 
 
 def _password_uses(step: Step, found: StepResults) -> Uses:
-    """A resumed step sets the password again, unless it is typed."""
+    """Return what a step uses for its password; when resumed it sets that again, unless it is typed."""
     if PasswordInputs.of(step.inputs).typed:
         return Uses()
     return admin_uses(step, found)
@@ -601,7 +601,7 @@ def _wait_step(store: KeyStore, state: str, says: str) -> Step:
 
 
 def repeat(_: Step, __: StepResults) -> None:
-    """The look for a step that can be repeated without harm: it is taken as not done."""
+    """Report a step as not done, so that it runs again; this is for steps that can be repeated without harm."""
 
 
 def _new_store(name: str, store_id: str) -> StepResults:

@@ -19,82 +19,82 @@ class NodeFolder:
 
     @property
     def record(self) -> Path:
-        """The HSM's record, with the PINs of its tokens."""
+        """Return the path of the HSM's record, with the PINs of its tokens."""
         return self.path / "node.json"
 
     @property
     def tokens(self) -> Path:
-        """SoftHSM's token folders, one for each crypto user; exists only after the HSM is completely created."""
+        """Return the folder of SoftHSM's tokens, one for each crypto user; it exists once the HSM is complete."""
         return self.path / "tokens"
 
     @property
     def backups(self) -> Path:
-        """Copies of each token's original `token.object`."""
+        """Return the folder with copies of each token's original `token.object`."""
         return self.path / "backups"
 
     @property
     def quarantine(self) -> Path:
-        """Incomplete objects that were put aside."""
+        """Return the folder with incomplete objects that were put aside."""
         return self.path / "quarantine"
 
     @property
     def outbox(self) -> Path:
-        """Reports of changes that are not replicated to every HSM yet."""
+        """Return the folder with reports of changes that are not replicated to every HSM yet."""
         return self.path / "outbox"
 
     @property
     def held(self) -> Path:
-        """The originals of objects that key faults change, in a folder for each token."""
+        """Return the path of the originals of objects that key faults change, in a folder for each token."""
         return self.path / "held"
 
     @property
     def users(self) -> Path:
-        """The HSM's users."""
+        """Return the path of the HSM's users."""
         return self.path / "users.json"
 
     @property
     def policies(self) -> Path:
-        """The HSM's quorum values, trust anchors and mTLS enforcement; missing until one is set."""
+        """Return the path of the HSM's quorum values, trust anchors and mTLS enforcement; missing until one is set."""
         return self.path / "policy.json"
 
     @property
     def configuration(self) -> Path:
-        """SoftHSM's configuration."""
+        """Return the path of SoftHSM's configuration."""
         return self.path / "softhsm2.conf"
 
     @property
     def outer_certificate(self) -> Path:
-        """Key and self-signed certificate of the outer TLS layer."""
+        """Return the file with the key and self-signed certificate of the outer TLS layer."""
         return self.path / "tls" / "outer.pem"
 
     @property
     def certificate(self) -> Path:
-        """Key and certificate of the inner TLS layer, after the cluster is initialized."""
+        """Return the file with the key and certificate of the inner TLS layer, after the cluster is initialized."""
         return self.path / "tls" / "inner.pem"
 
     @property
     def false_certificate(self) -> Path:
-        """Key and false certificate of the inner TLS layer, while a fault requires it."""
+        """Return the file with the key and false certificate of the inner TLS layer, while a fault requires it."""
         return self.path / "tls" / "false.pem"
 
     @property
     def pin(self) -> Path:
-        """The PIN, in the folder of a key copy for another program."""
+        """Return the path of the PIN, in the folder of a key copy for another program."""
         return self.path / "pin"
 
     @property
     def removing(self) -> Path:
-        """Exists from the deletion of the HSM until its folder is moved away."""
+        """Return the file that exists from the deletion of the HSM until its folder is moved away."""
         return self.path / "removing"
 
     @property
     def foreign_certificate(self) -> Path:
-        """Key and false certificate of the outer TLS layer, while a fault requires it."""
+        """Return the file with the key and false certificate of the outer TLS layer, while a fault requires it."""
         return self.path / "tls" / "foreign.pem"
 
     @property
     def closed(self) -> Path:
-        """Exists while the network blocks clients of the HSM: empty for all, else with the names of their hosts."""
+        """Return the file that exists while the network blocks clients: empty for all, else with their names."""
         return self.path / "closed"
 
     def configure(self) -> None:
@@ -105,7 +105,7 @@ class NodeFolder:
 
     @property
     def lock(self) -> Path:
-        """Locked by the process that owns the folder; contains its process id."""
+        """Return the file that the owner of the folder locks; it contains that process's id."""
         return self.path / "lock"
 
 
@@ -117,127 +117,127 @@ class LabFolder:
 
     @property
     def configuration(self) -> Path:
-        """The lab's configuration."""
+        """Return the path of the lab's configuration."""
         return self.path / "lab.json"
 
     @property
     def supervisor(self) -> Path:
-        """Process id, port and version of the supervisor; exists while it runs."""
+        """Return the file with the process id, port and version of the supervisor; exists while it runs."""
         return self.path / "supervisor.json"
 
     @property
     def lock(self) -> Path:
-        """Locked by the supervisor; contains its process id."""
+        """Return the file that the supervisor locks; it contains its process id."""
         return self.path / "supervisor.lock"
 
     @property
     def log(self) -> Path:
-        """The log of the supervisor and the HSMs."""
+        """Return the path of the log of the supervisor and the HSMs."""
         return self.path / "supervisor.log"
 
     @property
     def aws(self) -> Path:
-        """The emulated services' state."""
+        """Return the path of the emulated services' state."""
         return self.path / "aws"
 
     @property
     def pki(self) -> Path:
-        """The AWS and manufacturer roots and the hardware keys."""
+        """Return the path of the AWS and manufacturer roots and the hardware keys."""
         return self.path / "pki"
 
     @property
     def ca(self) -> Path:
-        """The customer CA, created by hsmctl."""
+        """Return the path of the customer CA, created by hsmctl."""
         return self.path / "ca"
 
     @property
     def context(self) -> Path:
-        """The lab as a context of hsmctl's settings."""
+        """Return the path of the lab as a context of hsmctl's settings."""
         return self.path / "context.toml"
 
     @property
     def nodes(self) -> Path:
-        """The HSMs' folders."""
+        """Return the path of the HSMs' folders."""
         return self.path / "nodes"
 
     @property
     def faults(self) -> Path:
-        """The active faults."""
+        """Return the path of the active faults."""
         return self.path / "faults.json"
 
     @property
     def clones(self) -> Path:
-        """Key copies for other programs, and the list of those in other folders."""
+        """Return the folder with key copies for other programs, and the list of those in other folders."""
         return self.path / "clones"
 
     @property
     def removed(self) -> Path:
-        """The folders of deleted HSMs."""
+        """Return the path of the folders of deleted HSMs."""
         return self.path / "removed"
 
     @property
     def backups(self) -> Path:
-        """The contents of the emulated backups, one folder each."""
+        """Return the path of the contents of the emulated backups, one folder each."""
         return self.path / "backups"
 
     @property
     def history(self) -> Path:
-        """The counts of the past, once a lab with a history has reached the present."""
+        """Return the path of the counts of the past, once a lab with a history has reached the present."""
         return self.aws / "history.json"
 
     @property
     def audit(self) -> Path:
-        """The HSMs' audit logs."""
+        """Return the path of the HSMs' audit logs."""
         return self.aws / "audit"
 
     @property
     def client(self) -> Path:
-        """The first client host's files."""
+        """Return the path of the first client host's files."""
         return self.path / "client"
 
     @property
     def further_clients(self) -> Path:
-        """The folders of the other client hosts, by name."""
+        """Return the path of the folders of the other client hosts, by name."""
         return self.path / "clients"
 
     @property
     def ssh_config(self) -> Path:
-        """The SSH configuration with which the client hosts are reached by their names."""
+        """Return the path of the SSH configuration with which the client hosts are reached by their names."""
         return self.client / "ssh_config"
 
     @property
     def network_changes(self) -> Path:
-        """The changes that users have made to routes, network ACLs and links."""
+        """Return the path of the changes that users have made to routes, network ACLs and links."""
         return self.aws / "network-changes.json"
 
     @property
     def group_rules(self) -> Path:
-        """The inbound rules of security groups, as users have changed them."""
+        """Return the path of the inbound rules of security groups, as users have changed them."""
         return self.aws / "group-rules.json"
 
     @property
     def start_lock(self) -> Path:
-        """Locked by the command that starts the supervisor."""
+        """Return the file that is locked by the command that starts the supervisor."""
         return self.path / "start.lock"
 
     @property
     def secrets(self) -> Path:
-        """Passwords and keys, one file each."""
+        """Return the folder with passwords and keys, one file each."""
         return self.path / "secrets"
 
     def everything(self) -> tuple[Path, ...]:
-        """All files and folders that a lab creates; anything else in its folder is not deleted with it."""
+        """Return all files and folders that a lab creates; anything else in its folder is not deleted with it."""
         files = (self.configuration, self.supervisor, self.lock, self.start_lock, self.log, self.context)
         folders = (self.aws, self.pki, self.ca, self.nodes, self.removed, self.backups, self.clones, self.client)
         return (*files, self.faults, *folders, self.further_clients, self.secrets)
 
     def node(self, hsm_id: str) -> NodeFolder:
-        """The folder of an HSM, a deleted HSM, or a backup, which all have the same layout."""
+        """Return the folder of an HSM, a deleted HSM, or a backup, which all have the same layout."""
         kept = (folder / hsm_id for folder in (self.removed, self.backups))
         return NodeFolder(next((path for path in kept if path.exists()), self.nodes / hsm_id))
 
     def secret(self, name: str) -> Path:
-        """The file of a password or key."""
+        """Return the file of a password or key."""
         return self.secrets / name
 
 

@@ -210,7 +210,7 @@ class _Parts:
         return EmulatedKms(lab.aws, surroundings, self.rest, beside=lambda: self.rest.changed)
 
     def _handlers(self, lab: LabFolder, active: ActiveFaults, effects: Effects) -> Mapping[Family, Handler]:
-        """The fault handlers by family."""
+        """Return the fault handlers by family."""
         return {
             Family.PROCESS: ProcessFaults(active=active, effects=effects, fleet=self.fleet),
             Family.SERVICE: ServiceFaults(
@@ -314,7 +314,7 @@ def _install_client_hosts(lab: LabFolder, configuration: LabConfiguration, hosts
 
 
 def _vpc(configuration: LabConfiguration) -> LabVpc:
-    """Account, VPC and subnets for the emulated service."""
+    """Return the account, VPC and subnets for the emulated service."""
     subnets = {
         zone: LabSubnet(subnet_id=configuration.subnets[zone], cidr=str(network), ipv6=True)
         for zone, network in configuration.networks.items()

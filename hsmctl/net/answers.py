@@ -83,7 +83,7 @@ class CollectedAnswers:
         self._answers: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
 
     def settled(self, choose_accounts: ChooseAccounts) -> set[NeededObject]:
-        """The objects that were requested from every account that is now known to see them."""
+        """Return the objects that were requested from every account that is now known to see them."""
         return {
             needed_object
             for needed_object in self.requested
@@ -135,7 +135,7 @@ class CollectedAnswers:
         }
 
     def rows(self, kind: NetworkKind) -> Iterator[tuple[str, JsonObject]]:
-        """The rows of a kind, each with its region."""
+        """Return the rows of a kind, each with its region."""
         return (
             (query.region, row)
             for query, answer in self._answered_queries()
@@ -144,11 +144,11 @@ class CollectedAnswers:
         )
 
     def times(self) -> list[datetime]:
-        """The times of the answers, oldest first."""
+        """Return the times of the answers, oldest first."""
         return sorted(answer.fetched_at for _, answer in self._answered_queries())
 
     def holes(self) -> Iterator[MissingData]:
-        """The queries without an answer."""
+        """Yield the queries without an answer."""
         for query, answer in self._answers.items():
             if isinstance(answer, NetworkFailure):
                 yield MissingData(
@@ -161,7 +161,7 @@ class CollectedAnswers:
                 )
 
     def sections(self) -> dict[str, object]:
-        """The snapshot so far; a section is null if nothing was requested or a query failed."""
+        """Return the snapshot so far; a section is null if nothing was requested or a query failed."""
         sections = {str(kind): self._section(kind) for kind in NetworkKind}
         other_accounts = sorted({query.account for query, _ in self._answered_queries() if query.account})
         if other_accounts or self._failures:
@@ -186,7 +186,7 @@ class CollectedAnswers:
         return rows
 
     def _rows_by_id(self, kind: NetworkKind) -> Mapping[str, object] | None:
-        """Rows by the id in their query; null if they could not be read."""
+        """Return the rows by the id in their query; null if they could not be read."""
         rows_by_id: dict[str, object] = {}
         for query, answer in self._answers.items():
             if query.kind is not kind:
@@ -209,7 +209,7 @@ def ask_ahead(connection: Connection, objects: set[NeededObject]) -> None:
 
 
 def _queries(new_objects: set[NeededObject], needed: set[NeededObject], account: str) -> Iterator[NetworkQuery]:
-    """As few queries as possible for those of the needed objects that an account was not asked for yet."""
+    """Yield as few queries as possible for those of the needed objects that an account was not asked for yet."""
     for (kind, region, select_by), group in groupby(sorted(new_objects), key=lambda needed_object: needed_object[:3]):
         values = tuple(value for *_, value in group if value)
         if select_by is SelectBy.BETWEEN_VPCS:  # a new VPC may be connected to one of an earlier query
@@ -222,7 +222,7 @@ def _queries(new_objects: set[NeededObject], needed: set[NeededObject], account:
 
 
 def _relevant_values(kind: NetworkKind, rows: tuple[JsonObject, ...]) -> list[JsonObject] | list[str]:
-    """The rows for one id; of prefix lists and propagations, only the value that matters."""
+    """Return the rows for one id; of prefix lists and propagations, only the value that matters."""
     if kind is NetworkKind.PREFIX_LISTS:
         return [text(row, "Cidr") for row in rows]
     if kind is NetworkKind.TRANSIT_PROPAGATIONS:

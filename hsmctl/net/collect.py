@@ -57,17 +57,17 @@ class Collection:
 
     @property
     def consistent(self) -> bool:
-        """Whether all of it was read within half a minute."""
+        """Return whether all of it was read within half a minute."""
         return self.newest - self.oldest <= MAX_CONSISTENT_SPAN
 
     @property
     def snapshot(self) -> Snapshot:
-        """The parsed snapshot."""
+        """Return the parsed snapshot."""
         return read_snapshot({**self.sections, "_collection": self._provenance()})
 
     @property
     def document(self) -> dict[str, object]:
-        """The document that `net.explain` reads, ready for JSON; `_collection` says how it was collected."""
+        """Return the document that `net.explain` reads, ready for JSON; `_collection` says how it was collected."""
         cluster = self.ends.cluster
         clients = [_client_row(client, self.ends.families) for client in self.ends.clients]
         document: dict[str, object] = {
@@ -183,7 +183,7 @@ def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> N
 
 
 def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:
-    """The selected HSM, else the first one."""
+    """Return the selected HSM, else the first one."""
     matching_hsms = [hsm for hsm in cluster.hsms if hsm_id in (None, hsm.hsm_id)]
     if not matching_hsms:
         raise Conflict(
@@ -195,7 +195,7 @@ def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:
 
 
 def _client_row(client: Client, families: Sequence[int]) -> dict[str, object]:
-    """The client as `net.explain` reads it; an address has only one family."""
+    """Return the client as `net.explain` reads it; an address has only one family."""
     row: dict[str, object] = {"kind": str(client.kind)}
     address_or_range = client.address or client.cidr
     if address_or_range:
@@ -213,7 +213,7 @@ def _client_row(client: Client, families: Sequence[int]) -> dict[str, object]:
 
 
 def _hsm_row(hsm: Hsm) -> dict[str, str]:
-    """The HSM as in DescribeClusters, which also leaves out missing values."""
+    """Return the HSM as in DescribeClusters, which also leaves out missing values."""
     fields = {
         "HsmId": hsm.hsm_id,
         "EniId": hsm.eni_id,

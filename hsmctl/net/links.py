@@ -39,7 +39,7 @@ def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tup
 
 
 def why_no_links(pairs: Sequence[PairResult]) -> NetFinding | None:
-    """Why a client without known links may depend on some all the same; None if its paths need none."""
+    """Return why a client without known links may depend on some all the same; None if its paths need none."""
     for pair in pairs:
         for finding in pair.findings:
             if finding.code in _HIDING_LINKS and pair.link != "same VPC":
@@ -70,7 +70,7 @@ class Histories:
     """Why CloudWatch could not be read."""
 
     def since(self, link: Link) -> datetime | None:
-        """Since when a link has its state; only a tunnel says so itself."""
+        """Return since when a link has its state; only a tunnel says so itself."""
         history = self.by_link.get(link.name)
         if link.since is None and history is not None and history.last_state is link.state:
             return history.changed_at
@@ -81,7 +81,7 @@ class LinkHistories(Service):
     """Reads CloudWatch with one request for each account and region, all at once."""
 
     def read(self, links_by_client: Mapping[str, Sequence[Link]], accounts: Accounts) -> Histories:
-        """The histories of the tunnels and interfaces among the links; AWS keeps none for peerings."""
+        """Return the histories of the tunnels and interfaces among the links; AWS keeps none for peerings."""
         links_by_place: dict[tuple[str, str], dict[str, Link]] = {}
         for link in chain.from_iterable(links_by_client.values()):
             if link.tunnel or link.connection_id:
@@ -106,7 +106,7 @@ class LinkHistories(Service):
 
 
 def _reading_account(link: Link, accounts: Accounts) -> str:
-    """The link's owner if that is another account that can be read; else "" for our own."""
+    """Return the link's owner if that is another account that can be read; else "" for our own."""
     owner = accounts.owner_of(link.id)
     if owner != accounts.home and owner in accounts.read:
         return owner

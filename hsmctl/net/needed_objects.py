@@ -51,7 +51,7 @@ class NeededObjects:
         return not all(needed_object in self._answers.requested for needed_object in objects)
 
     def vpc(self, vpc_id: str, region: str) -> bool:
-        """A VPC with its subnets, route tables and network ACLs."""
+        """Ask for a VPC with its subnets, route tables and network ACLs."""
         if not vpc_id:
             return False
         any_new = self.add(NetworkKind.VPCS, region, SelectBy.BY_ID, vpc_id)
@@ -60,7 +60,7 @@ class NeededObjects:
         return any_new
 
     def members(self, interface: Interface, region: str) -> None:
-        """The interfaces with a security group that an HSM's groups allow."""
+        """Ask for the interfaces with a security group that an HSM's groups allow."""
         for group_id in interface.group_ids or ():
             group = self._answers.snapshot.groups.get(group_id)
             if group is None:
@@ -73,7 +73,7 @@ class NeededObjects:
                     self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, *foreign_ids)
 
     def groups(self, interface: Interface, region: str) -> None:
-        """The security groups of an interface, and the prefix lists in those rules that concern the HSM ports."""
+        """Ask for an interface's security groups, and the prefix lists in their rules for the HSM ports."""
         for group_id in interface.group_ids or ():
             self.add(NetworkKind.SECURITY_GROUPS, region, SelectBy.BY_ID, group_id)
             group = self._answers.snapshot.groups.get(group_id)
@@ -84,18 +84,18 @@ class NeededObjects:
                     self.add(NetworkKind.PREFIX_LISTS, region, SelectBy.BY_ID, *rule.unread_lists)
 
     def transit_gateway(self, gateway_id: str, region: str) -> bool:
-        """A transit gateway and its attachments."""
+        """Ask for a transit gateway and its attachments."""
         any_new = self.add(NetworkKind.TRANSIT_GATEWAYS, region, SelectBy.BY_ID, gateway_id)
         any_new |= self.add(NetworkKind.TRANSIT_ATTACHMENTS, region, SelectBy.BY_GATEWAY, gateway_id)
         return any_new | self.add(NetworkKind.VPC_ATTACHMENTS, region, SelectBy.BY_GATEWAY, gateway_id)
 
     def transit_table(self, table_id: str, region: str) -> bool:
-        """The routes of a transit gateway route table, and the attachments that propagate to it."""
+        """Ask for the routes of a transit gateway route table, and the attachments that propagate to it."""
         any_new = self.add(NetworkKind.TRANSIT_ROUTES, region, SelectBy.BY_ID, table_id)
         return any_new | self.add(NetworkKind.TRANSIT_PROPAGATIONS, region, SelectBy.BY_ID, table_id)
 
     def vpn_gateway_links(self, gateway_id: str, region: str) -> None:
-        """All links of a virtual private gateway: VPN and Direct Connect can replace each other."""
+        """Ask for all links of a virtual private gateway: VPN and Direct Connect can replace each other."""
         self.add(NetworkKind.VPNS, region, SelectBy.BY_GATEWAY, gateway_id)
         self.add(NetworkKind.DX_ASSOCIATIONS, region, SelectBy.BY_GATEWAY, gateway_id)
         associations = self._answers.snapshot.dx_associations or ()
@@ -105,7 +105,7 @@ class NeededObjects:
         self._direct_connect(region, dx_gateway_ids, gateway_id)
 
     def attachment_links(self, attachment: Attachment, region: str) -> None:
-        """The links of a transit gateway's attachment to an on-premises network."""
+        """Ask for the links of a transit gateway's attachment to an on-premises network."""
         if attachment.kind == "vpn":
             self.add(NetworkKind.VPNS, region, SelectBy.BY_GATEWAY, attachment.gateway_id)
         else:
@@ -113,7 +113,7 @@ class NeededObjects:
             self._direct_connect(region, {attachment.resource_id})
 
     def region_across(self, attachment: Attachment, region: str) -> str:
-        """The region of the transit gateway behind a peering attachment, "" while it is unknown."""
+        """Return the region of the transit gateway behind a peering attachment, "" while it is unknown."""
         for _, row in self._answers.rows(NetworkKind.TRANSIT_PEERINGS):
             for side in (row.get("RequesterTgwInfo"), row.get("AccepterTgwInfo")):
                 if isinstance(side, dict) and side.get("TransitGatewayId") == attachment.resource_id:
@@ -122,7 +122,7 @@ class NeededObjects:
         return ""
 
     def _direct_connect(self, region: str, gateway_ids: set[str], vgw_id: str = "") -> None:
-        """Direct Connect gateways, which have no region, and the virtual interfaces of these and of the VGW."""
+        """Ask for Direct Connect gateways, which have no region, and their and the VGW's virtual interfaces."""
         self.add(NetworkKind.VIRTUAL_INTERFACES, region, SelectBy.ALL, "")
         self.add(NetworkKind.DX_GATEWAYS, region, SelectBy.BY_ID, *gateway_ids)
         self.add(NetworkKind.DX_ATTACHMENTS, region, SelectBy.BY_ID, *gateway_ids)
@@ -148,7 +148,7 @@ def client_objects(clients: Iterable[Client], region: str) -> set[NeededObject]:
 
 
 def listed_in_full(requested: Iterable[NeededObject]) -> tuple[str, ...]:
-    """The security groups and subnets whose interfaces were requested."""
+    """Return the security groups and subnets whose interfaces were requested."""
     selections = ((NetworkKind.INTERFACES, SelectBy.BY_GROUP), (NetworkKind.INTERFACES, SelectBy.BY_SUBNET))
     return tuple(sorted({value for kind, _, select_by, value in requested if (kind, select_by) in selections}))
 
@@ -158,12 +158,12 @@ def _concerns_hsm_ports(rule: Permission) -> bool:
 
 
 def _is_up(interface: JsonObject) -> bool:
-    """Whether a virtual interface has a BGP session that is up; without one it has no routes."""
+    """Return whether a virtual interface has a BGP session that is up; without one it has no routes."""
     peers = interface.get("bgpPeers")
     return isinstance(peers, list) and any(peer.get("bgpStatus") == "up" for peer in peers)
 
 
 def text(row: JsonObject, key: str) -> str:
-    """The text under the key, "" if there is none."""
+    """Return the text under the key, "" if there is none."""
     value = row.get(key)
     return value if isinstance(value, str) else ""

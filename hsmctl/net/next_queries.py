@@ -365,7 +365,7 @@ class _Round:
         return self._follow_attachment_table(hop.resource_id, hop.id, destination, far_region)
 
     def _is_last_in_sight(self, hop: Attachment, destination: Endpoint) -> bool:
-        """Whether the client is in a VPC, or behind a gateway, that another account hides behind this attachment."""
+        """Return whether the client's VPC or gateway is one that another account hides behind this attachment."""
         if hop.kind in PEERINGS:
             return not destination.vpc_id and bool(self._snapshot.accounts.hidden_owner(hop.resource_id))
         return hop.resource_id == destination.hidden_vpc

@@ -105,7 +105,7 @@ class NetProbes(Service):
     def _probe_by_channel(
         self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
-        """One probe for each pair."""
+        """Return one probe for each pair."""
 
         def work(pair: ProbePair) -> ProbeResult:
             return self._prober(cluster_id).probe(hosts[pair.client].host(), pair.target, deadline)
@@ -115,7 +115,7 @@ class NetProbes(Service):
     def _probe_by_command(
         self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
-        """One command for each client, because sshd limits the sessions of a connection."""
+        """Yield one command for each client, because sshd limits the sessions of a connection."""
 
         def work(client: str) -> tuple[ProbeResult, ...]:
             return self._prober(cluster_id).probe_by_command(hosts[client].host(), targets, deadline)
@@ -141,7 +141,7 @@ class _HostConnection:
         self._closed = False
 
     def host(self) -> ClientHost:
-        """The connected client host; a failed connection is not tried again."""
+        """Return the connected client host; a failed connection is not tried again."""
         with self._lock:
             if self._outcome is None:
                 connect_deadline = min(self._deadline, self._clock.monotonic() + CONNECT_SECONDS)
@@ -163,7 +163,7 @@ class _HostConnection:
 
 
 def _pairs(clients: Sequence[str], targets: Sequence[ProbeTarget]) -> tuple[ProbePair, ...]:
-    """All pairs, in an order that keeps many clients from connecting to one HSM at the same time."""
+    """Return all pairs, in an order that keeps many clients from connecting to one HSM at the same time."""
     return tuple(
         ProbePair(client, targets[(client_index + turn) % len(targets)])
         for turn in range(len(targets))

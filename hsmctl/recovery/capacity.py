@@ -42,7 +42,7 @@ class Capacities(Service):
     """Measures limits (user guide, AWS CloudHSM quotas)."""
 
     def read(self, cluster: Cluster, seconds: float) -> tuple[LimitUse, ...]:
-        """The use of every limit; one that cannot be read in time is unknown."""
+        """Return the use of every limit; one that cannot be read in time is unknown."""
         reads = TimedReads(self.clock, seconds)
         begun = {base: reads.start(base.name, partial(read, cluster, base)) for base, read in self._limits(cluster)}
         return tuple(_use_or_note(base, wait()) for base, wait in begun.items())
@@ -61,7 +61,7 @@ class Capacities(Service):
         return [(LimitUse(name=name, limit=limit, fix=fix), read) for name, limit, fix, read in rows]
 
     def _keys(self, cluster: Cluster, base: LimitUse) -> LimitUse:
-        """CloudWatch's history begins anew when all HSMs are replaced; then that of `sync check` is used."""
+        """Measure the keys. If replaced HSMs have cut CloudWatch's history short, use that of `sync check`."""
         used, days = self._metric(cluster, KEY_METRIC)
         if len(days) < LEAST_DAYS:
             checks = self.connection.history.checks(cluster.cluster_id, self.clock.now() - _PAST)
@@ -77,7 +77,7 @@ class Capacities(Service):
         return measured(base, *self._metric(cluster, "HsmSessionCount"))
 
     def _metric(self, cluster: Cluster, name: str, used: Callable[[float], float] = float) -> tuple[int, Days]:
-        """The use on the fullest HSM, now and by day."""
+        """Return the use on the fullest HSM, now and by day."""
         ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         read = partial(self.use(AwsMetrics).samples, cluster.cluster_id, ids, name)
         now = [used(values[-1].value) for values in read(_NOW).values() if values] if ids else []
@@ -128,7 +128,7 @@ class Capacities(Service):
 
 
 def _of_quota(base: LimitUse, used: int, quota: Quota) -> LimitUse:
-    """A full quota stops nothing that runs, and it can be raised, so it is only a warning."""
+    """Judge the use of a quota. A full one is only a warning: it stops nothing that runs, and can be raised."""
     note = "AWS default; could not read the account's quota" if quota.documented else ""
     use = measured(replace(base, limit=quota.value, note=note), used)
     if use.level is OK:

@@ -90,7 +90,7 @@ class Drills(Service):
     """Plans drills in one region, and runs their steps."""
 
     def newest(self, cluster_id: str) -> Backup:
-        """The newest READY backup of a cluster, or the newest copy of one in this region."""
+        """Return the newest READY backup of a cluster, or the newest copy of one in this region."""
         plane = self.plane
         for backup in ready_backups(plane.backups(), cluster_id):
             return backup
@@ -182,7 +182,7 @@ class Drills(Service):
             self.connection.user_login(cluster_id, user)
 
     def _subnet(self, wanted: str | None, cluster: Cluster | None) -> ClusterSubnet:
-        """This subnet, else one in which the source cluster works, else one of the context."""
+        """Return this subnet, else one in which the source cluster works, else one of the context."""
         own = (*(hsm.subnet_id for hsm in cluster.active_hsms), *cluster.subnets.values()) if cluster else ()
         name = next(filter(None, (wanted, *own, *self.context.subnets.values())), "")
         for subnet in self.use(AwsClusterPlacement).subnets([name]) if name else ():
@@ -191,7 +191,7 @@ class Drills(Service):
         raise Conflict("no subnet for the temporary cluster", why, "--subnet ID")
 
     def _restore(self, backup: Backup, subnet: ClusterSubnet, drill: str) -> Plan:
-        """The plan of `cluster create --from-backup`. With one subnet, no KMS key store can ever use the cluster."""
+        """Plan `cluster create --from-backup`. With one subnet, no KMS key store can ever use the cluster."""
         new = NewCluster(
             subnets=(subnet.subnet_id,),
             hsm_type=HSM_TYPE,
@@ -231,7 +231,7 @@ class Drills(Service):
         return f"{time}, at {hsms * price:.2f} USD per hour"
 
     def playbook(self) -> Playbook:
-        """How drills are run; clusters and HSMs are created as in every other plan."""
+        """Return how drills are run; clusters and HSMs are created as in every other plan."""
         usual = self.use(ClusterSteps).playbook().runners
         runners: Mapping[str, Runner] = {
             ClusterAction.CREATE_CLUSTER: replace(usual[ClusterAction.CREATE_CLUSTER], look=self._find_by_tag),
@@ -250,7 +250,7 @@ class Drills(Service):
         return Playbook({action: _on_temporary(runner) for action, runner in runners.items()})
 
     def result(self, step: Step) -> DrillResult:
-        """The recorded result of the drill with this step."""
+        """Return the recorded result of the drill with this step."""
         found = self._result_of(step)
         if found is None:
             raise OperationFailed(
@@ -312,7 +312,7 @@ class Drills(Service):
         return judge_drill(base, manifest, restored, evidence)
 
     def _count(self, cluster: Cluster) -> Wait[int | None]:
-        """CloudWatch's count of the cluster's token keys; None if it does not arrive."""
+        """Return CloudWatch's count of the cluster's token keys; None if it does not arrive."""
 
         def look() -> list[float]:
             ids = [hsm.hsm_id for hsm in cluster.active_hsms]
@@ -357,7 +357,7 @@ def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -
 
 
 def _on_temporary(runner: Runner) -> Runner:
-    """The runner with the temporary cluster as `cluster_id`; without a `look` its step is repeated."""
+    """Return the runner with the temporary cluster as `cluster_id`; without a `look` its step is repeated."""
 
     def known(step: Step, found: StepResults) -> StepResults:
         return {**found, "cluster_id": found.get(TEMPORARY) or DrillInputs.of(step.inputs).temporary_cluster or ""}
@@ -375,7 +375,7 @@ def _on_temporary(runner: Runner) -> Runner:
 
 
 def _going_on(runner: Runner, after: type[HsmctlError] = HsmctlError) -> Runner:
-    """The runner whose error becomes the result `problem`, and which is skipped after an earlier problem."""
+    """Return the runner whose error becomes the result `problem`, and which is skipped after an earlier problem."""
 
     def run(step: Step, found: StepResults) -> Wait[StepResults]:
         if "problem" in found:
@@ -394,7 +394,7 @@ def _going_on(runner: Runner, after: type[HsmctlError] = HsmctlError) -> Runner:
 
 
 def _begun(step: Step, temporary: str, now: datetime) -> DrillResult:
-    """A result without a verdict, with the next step for a bad backup."""
+    """Return a result without a verdict, with the next step for a bad backup."""
     inputs = DrillInputs.of(step.inputs)
     compared = ComparisonInputs.of(step.inputs)
     older = compared.older
@@ -415,7 +415,7 @@ def _begun(step: Step, temporary: str, now: datetime) -> DrillResult:
 
 
 def _early_end_result(base: DrillResult, found: StepResults) -> DrillResult:
-    """The result of a drill that did not get as far as reading."""
+    """Return the result of a drill that did not get as far as reading."""
     if "restored" not in found:
         return replace(base, says=found["problem"], fix=found["fix"])
     says = f"AWS could not restore an HSM from it: {found['problem']}"

@@ -33,7 +33,7 @@ class RecoveryReports(Service):
     def report(
         self, cluster: Cluster, *, seconds: float, region: str | None = None, most: timedelta = PROOF_AGE
     ) -> RecoveryReport:
-        """The report on a cluster; `region` is the one that should take over, `most` the maximum age of a proof."""
+        """Report on a cluster; `region` is the one that should take over, `most` the maximum age of a proof."""
         reads = TimedReads(self.clock, seconds)
         search = TimedReads(self.clock, seconds / 2)
         searching = search.start_each(self._others(region), partial(self._region, cluster))
@@ -75,7 +75,7 @@ class RecoveryReports(Service):
         return standby.standby_region(name, cluster, plane.clusters(), plane.backups())
 
     def _drills(self, cluster_id: str) -> list[DrillResult]:
-        """The cluster's drills, newest first."""
+        """Return the cluster's drills, newest first."""
         every = drill_results(self.journal.records()).values()
         return sorted((each for each in every if each.cluster_id == cluster_id), key=lambda each: each.at)[::-1]
 
@@ -114,7 +114,7 @@ class RecoveryReports(Service):
         yield standby.of_clients(region, clients)
 
     def _ready_clients(self, cluster: Cluster, region: StandbyRegion, reads: TimedReads) -> dict[str, Outcome[bool]]:
-        """The hosts of the cluster and those of its clone can take over."""
+        """Find the ready clients among the hosts of the cluster and those of its clone, which can all take over."""
         if region.clone and region.clone.active_hsms:
             usable = self.connection.clients.names()
             hosts = (*self.connection.host_names(cluster, usable), *self.connection.host_names(region.clone, usable))

@@ -47,12 +47,12 @@ def cluster_finding(cluster: Cluster, size: IntendedSize) -> Finding:
 
 
 def listed_keys(readings: Sequence[Reading]) -> dict[Identity, Key]:
-    """The keys that any replica lists."""
+    """Return the keys that any replica lists."""
     return {key.identity: key for each in readings if isinstance(each.outcome, Ok) for key in each.outcome.value.keys}
 
 
 def presence_finding(identity: Identity, readings: Sequence[Reading]) -> Finding:
-    """Whether every replica lists the key with the same fingerprint."""
+    """Check whether every replica lists the key with the same fingerprint."""
     read = {each.replica.name: listed_keys([each]).get(identity) for each in readings if isinstance(each.outcome, Ok)}
     if missing := sorted(name for name, key in read.items() if key is None):
         return bad("key", f"{identity} is missing on {', '.join(missing)}", Command("sync check", cluster=SAME_CLUSTER))
@@ -65,7 +65,7 @@ def presence_finding(identity: Identity, readings: Sequence[Reading]) -> Finding
 
 
 def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connected: int, members: int) -> Finding:
-    """Whether cloudhsm-cli reports the key on every HSM; PKCS#11 shows a cluster as one token."""
+    """Check whether cloudhsm-cli reports the key on every HSM; PKCS#11 shows a cluster as one token."""
     coverage = {key.coverage for key in reported}
     hsms = f"{connected} of {max(connected, members)} HSMs"
     if "inconsistent" in coverage:
@@ -82,7 +82,7 @@ def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connec
 
 
 def signing_finding(key: Key) -> Finding:
-    """Whether a private key can sign, and has only ever been in the HSM."""
+    """Check whether a private key can sign, and has only ever been in the HSM."""
     name = key.identity
     what = "key attributes"
     fix = (
@@ -106,7 +106,7 @@ def signing_finding(key: Key) -> Finding:
 def certificate_finding(
     integration: Integration, key: ServiceKey, certificate: ServiceCertificate, public_key: str, now: datetime
 ) -> Finding:
-    """Whether a certificate belongs to the key on the HSM, is valid now, and has the names of the site."""
+    """Check whether a certificate belongs to the key on the HSM, is valid now, and has the names of the site."""
     what = "certificate"
     fix = integration.command("apply") + " with --ca-key KEY, or with --csr-out and then --cert"
     its = f"the certificate of {key.label}"
@@ -127,7 +127,7 @@ def _covers(certificate: ServiceCertificate, name: str) -> bool:
 
 
 def handshake_finding(integration: Integration, key: ServiceKey, served: Sequence[ServiceCertificate]) -> Finding:
-    """Whether the server completed a handshake with the key's certificate, for which it must sign with the key."""
+    """Check that the server completed a handshake with the key's certificate, for which it must sign with the key."""
     if any(key.certificate.startswith(each.pem) for each in served):
         return ok("handshake", f"port {integration.port} serves the certificate of {key.label} and signs with the key")
     others = ", ".join(dict.fromkeys(f"{each.subject} until {each.not_after:%Y-%m-%d}" for each in served))
@@ -138,7 +138,7 @@ def handshake_finding(integration: Integration, key: ServiceKey, served: Sequenc
 def key_file_findings(
     public_keys: Mapping[str, str], files: Mapping[str, str], folders: Sequence[str]
 ) -> Iterator[Finding]:
-    """Whether a private key is also a file. Both mappings hold public keys: by label, and by the path of a key file."""
+    """Check whether a private key is also a file. Both mappings hold public keys: by label, and by file path."""
     for label, public_key in public_keys.items():
         if copies := [path for path, found in files.items() if found == public_key]:
             fix = "apply a new key with --key, revoke the certificate, and delete the file"

@@ -44,7 +44,7 @@ def run_waived(session: Session, options: ChangeOptions, reasons: Mapping[str, s
 
 
 def admin_access(reach: AdminOptions, cluster_id: str) -> AdminAccess:
-    """How an admin reaches the cluster. No client host is asked yet, because none may be needed."""
+    """Return how an admin reaches the cluster. No client host is asked yet, because none may be needed."""
     host = reach.client or ""
     return AdminAccess(
         cluster_id=cluster_id, host=host, admin=reach.admin, admin_key=reach.admin_key, bundle=reach.bundle

@@ -191,7 +191,7 @@ def _show_lines(shown: KeyStoreShown, page: Page) -> list[str]:
 
 
 def _requirement_lines(rows: Sequence[RequirementRow], page: Page) -> Iterator[str]:
-    """The requirements that are not met; `-o wide` lists all, with how each is known."""
+    """Yield the requirements that are not met; `-o wide` lists all, with how each is known."""
     met = sum(row.result == "met" for row in rows)
     if met == len(rows):
         yield f"{_MARKS['met'].glyph} All {met} KMS requirements passed (-o wide lists them)"

@@ -129,7 +129,7 @@ def replicate(session: ToolSession, asked: ParsedCommand) -> Data:
 
 
 def find_keys(cluster: ClusterConnections, filters: Sequence[str], groups: Groups | None = None) -> Found:
-    """The keys that match all filters, sorted by reference.
+    """Return the keys that match all filters, sorted by reference.
 
     Raises:
         CommandError: a filter is not valid.
@@ -146,7 +146,7 @@ def find_keys(cluster: ClusterConnections, filters: Sequence[str], groups: Group
 def collect_keys(
     cluster: ClusterConnections, groups: Groups | None = None, *, full: bool, references: Sequence[str] | None = None
 ) -> Found:
-    """The entries of every HSM for all keys, or for the given references. HSMs with the same keys are asked once."""
+    """Collect every HSM's entries for all keys, or for these references. HSMs with the same keys are asked once."""
     found: Found = {}
     for line, *others in (groups or cluster.grouped("key digest")).values():
         for batch in cluster.stream_from(line, "key list", full=full, references=references):
@@ -156,7 +156,7 @@ def collect_keys(
 
 
 def only_key(found: Found) -> tuple[str, Said]:
-    """The only key in a result."""
+    """Return the only key in a result."""
     if len(found) != 1:
         what = f"Key selection criteria matched {len(found)} keys"
         raise CommandError(f"{what}. Refine selection criteria to select a single key.")
@@ -164,7 +164,7 @@ def only_key(found: Found) -> tuple[str, Said]:
 
 
 def key_entry(reference: str, said: Said, of: int, *, full: bool) -> dict[str, object]:
-    """A key in the printed format."""
+    """Return a key in the printed format."""
     attributes = _common_attributes(said)
     if not full:
         return {"key-reference": reference, "attributes": attributes}
@@ -195,7 +195,7 @@ def ask_one(cluster: ClusterConnections, op: str, **args: object) -> Mapping[str
 
 
 def select_key(session: ToolSession, cluster: ClusterConnections, filters: Sequence[str]) -> str:
-    """The reference of the only matching key, after the availability check.
+    """Return the reference of the only matching key, after the availability check.
 
     Raises:
         CommandError: no key matches, or more than one, or it is on too few HSMs.

@@ -61,7 +61,7 @@ class _Library:
         self._hsm: HsmConnection | None = None
 
     def answer(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, object]]:
-        """The replies to one request; raises Refused."""
+        """Yield the replies to one request; raises Refused."""
         try:
             if request["op"] == "hello":
                 with private_configuration():
@@ -93,7 +93,7 @@ class _Library:
             raise Refused("CKR_GENERAL_ERROR", "C_Initialize failed") from error
 
     def _log_in(self, args: Mapping[str, Any]) -> Mapping[str, object]:
-        """A wrong password counts on the first HSM only."""
+        """Log in. A wrong password counts on the first HSM only."""
         wanted = args["token"]
         slots = [slot for slot in self._slots if wanted.get("slot", slot) == slot]
         if wanted.get("label", _LABEL) != _LABEL:
@@ -116,7 +116,7 @@ class _Library:
 
 
 def _serial(connections: ClusterConnections) -> str:
-    """The serial number of a slot. UNCONFIRMED: that it differs between clusters."""
+    """Return the serial number of a slot. UNCONFIRMED: that it differs between clusters."""
     return hashlib.sha256(repr(connections.cluster.addresses).encode()).hexdigest()[:16]
 
 

@@ -111,7 +111,7 @@ class ToolSession:
         self._who.pop(cluster.cluster.cluster_id or "", None)
 
     def login_of(self, cluster: ClusterConnections) -> ToolCredentials | None:
-        """The credentials of the current login, or None."""
+        """Return the credentials of the current login, or None."""
         return self._who.get(cluster.cluster.cluster_id or "")
 
     def forget(self, name: str) -> None:
@@ -125,7 +125,7 @@ class ToolSession:
             self.forget(name)
 
     def approval(self, asked: ParsedCommand) -> dict[str, object]:
-        """The signed quorum token in the file of `--approval`, as arguments for HSMs; empty without this option.
+        """Return the signed quorum token in the file of `--approval`, as arguments for HSMs; empty without this option.
 
         Raises:
             CommandError: the file cannot be read.
@@ -162,7 +162,7 @@ class ToolSession:
 
     @property
     def availability_seconds(self) -> float:
-        """The waiting time of a failed key availability check; the real client needs 87 s, the lab less."""
+        """Return the waiting time of a failed key availability check; the real client needs 87 s, the lab less."""
         return float(self._settings.get("availability_seconds", AVAILABILITY_SECONDS))
 
     @property
@@ -172,7 +172,7 @@ class ToolSession:
 
     @property
     def members_missing(self) -> str:
-        """What the tool does if it cannot reach every HSM, which AWS does not document.
+        """Return what the tool does if it cannot reach every HSM, which AWS does not document.
 
         By default it works with the others. With `fail` it does not start, with `hang` it waits without end, and with
         `list` it shows the missing ones in hsm-info too.
@@ -181,12 +181,12 @@ class ToolSession:
 
     @property
     def release(self) -> Release:
-        """The release of the Client SDK whose answers the tool gives."""
+        """Return the release of the Client SDK whose answers the tool gives."""
         return tuple(map(int, str(self._settings.get("version", NEWEST)).split(".")))
 
     @cached_property
     def _settings(self) -> Mapping[str, Any]:
-        """Settings of the emulation, in `lab.json` beside the tool's own configuration."""
+        """Return the settings of the emulation, in `lab.json` beside the tool's own configuration."""
         path = self.installation.etc / "lab.json"
         settings: dict[str, Any] = json.loads(path.read_text()) if path.exists() else {}
         return settings
@@ -202,7 +202,7 @@ class ToolSession:
 
 
 def token_file(challenges: Sequence[Challenge], *, with_data: bool = False) -> bytes:
-    """A token file with challenges to sign (user guide, reference-mfa-cloudhsm-cli).
+    """Return a token file with challenges to sign (user guide, reference-mfa-cloudhsm-cli).
 
     The file for a registration also has the data of which each challenge is the digest.
     """
@@ -214,5 +214,5 @@ def token_file(challenges: Sequence[Challenge], *, with_data: bool = False) -> b
 
 
 def approval_data(challenges: list[str]) -> bytes:
-    """The approval data of a quorum token: the numbers of all HSMs in sequence."""
+    """Return the approval data of a quorum token: the numbers of all HSMs in sequence."""
     return b"".join(map(base64.b64decode, challenges))

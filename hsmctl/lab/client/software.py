@@ -98,14 +98,14 @@ def write_role(folder: Path, region: str, endpoint_url: str, access_key_id: str,
 
 
 def _role(folder: Path) -> str:
-    """Shell commands that select the host's AWS role, unless the caller has set another one."""
+    """Return the shell commands that select the host's AWS role, unless the caller has set another one."""
     names = {"AWS_CONFIG_FILE": "config", "AWS_SHARED_CREDENTIALS_FILE": "credentials"}
     files = (f"{name}=${{{name}:-{shlex.quote(str(folder / 'role' / file))}}}" for name, file in names.items())
     return f"export {' '.join(files)}\n"
 
 
 def unconfigured(installation: Installation, component: str) -> dict[str, object]:
-    """The initial configuration of a component, as after its installation."""
+    """Return the initial configuration of a component, as after its installation."""
     return {
         "clusters": [
             {

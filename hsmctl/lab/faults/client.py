@@ -63,7 +63,7 @@ class ClientFaults:
                 path.chmod(mode)
 
     def _outdated_files(self, hsm: str | None) -> Files:
-        """Configurations without this HSM; if None, with only the first HSM and one that does not exist."""
+        """Return configurations without this HSM; if None, with only the first HSM and one that does not exist."""
         files = {}
         for component in COMPONENTS:
             path = self.installation.configuration(component)
@@ -94,7 +94,7 @@ class ClientFaults:
         return {str(path.relative_to(self.installation.root)): (path.read_text(), "on")}
 
     def _other_ca(self) -> Files:
-        """Another CA's certificate."""
+        """Return another CA's certificate."""
         from hsmctl.lab.hsm.provision import outer_certificate
 
         path = self.installation.customer_ca

@@ -95,7 +95,7 @@ def _throttling_error(service: str, operation: str) -> AwsError:
 
 
 def metric_distortion(active: ActiveFaults, hsm_id: str | None) -> Distortion:
-    """What the active faults do to the metrics of an HSM; for None, to those of any HSM."""
+    """Return what the active faults do to the metrics of an HSM; for None, to those of any HSM."""
     faults = [fault for fault in active.all() if hsm_id is None or fault.hsm in (None, hsm_id)]
     names = {fault.name for fault in faults}
     return Distortion(

@@ -180,21 +180,21 @@ class Fault:
 
     @property
     def kind(self) -> FaultKind:
-        """Its kind."""
+        """Return its kind."""
         return KINDS[self.name]
 
     @property
     def number(self) -> int:
-        """The number in its id; faults are sorted by it."""
+        """Return the number in its id; faults are sorted by it."""
         return int(self.fault_id[1:])
 
     @property
     def hsms(self) -> tuple[str, ...]:
-        """The affected HSMs."""
+        """Return the affected HSMs."""
         return tuple(self.detail.get("edits", (self.hsm,) if self.hsm else ()))
 
     def described(self) -> dict[str, object]:
-        """All fields except `detail`, for the lab's commands."""
+        """Return all fields except `detail`, for the lab's commands."""
         return {name: value for name, value in asdict(self).items() if name != "detail"}
 
 
@@ -236,19 +236,19 @@ class ActiveFaults:
         self._faults = tuple(Fault(**fault) for fault in kept["faults"])
 
     def all(self) -> tuple[Fault, ...]:
-        """All active faults."""
+        """Return all active faults."""
         return self._faults
 
     def of(self, *names: str, hsm: str | None = None) -> tuple[Fault, ...]:
-        """The active faults with these names, optionally only those of one HSM."""
+        """Return the active faults with these names, optionally only those of one HSM."""
         return tuple(fault for fault in self._faults if fault.name in names and hsm in (None, fault.hsm))
 
     def family(self, family: Family) -> tuple[Fault, ...]:
-        """The active faults of a family."""
+        """Return the active faults of a family."""
         return tuple(fault for fault in self._faults if fault.kind.family is family)
 
     def get(self, fault_id: str) -> Fault:
-        """The active fault with this id."""
+        """Return the active fault with this id."""
         for fault in self._faults:
             if fault.fault_id == fault_id:
                 return fault

@@ -28,7 +28,7 @@ class HsmKeyIndex:
         self._keys: dict[str | None, Mapping[str, HsmKey]] = {}
 
     def digest(self, *, continued: bool = False) -> str:
-        """A digest of all object files. HSMs with the same digest list the same keys, so a client asks one of them.
+        """Digest all object files. HSMs with the same digest list the same keys, so a client asks one of them.
 
         Unless a listing is `continued`, this also notices files that were overwritten by hand.
         """
@@ -43,7 +43,7 @@ class HsmKeyIndex:
         return self._digest
 
     def by_reference(self, user: str | None) -> Mapping[str, HsmKey]:
-        """The keys that a crypto user can see; all keys if None."""
+        """Return the keys that a crypto user can see; all keys if None."""
         self._forget_if_changed()
         if None not in self._keys:
             self._keys[None] = {key.reference: key for key in self._keyring.visible(None)}
@@ -62,7 +62,7 @@ class HsmKeyIndex:
             self._keys = {}
 
     def _file_digests(self, token: Path) -> Iterator[bytes]:
-        """The digest of each object file and its name; a file is read again only after a change."""
+        """Yield the digest of each object file and its name; a file is read again only after a change."""
         user = token.name
         for name, changed in change_times(token):
             seen = self._files.get(path := f"{user}/{name}")

@@ -51,13 +51,13 @@ def listing(hsm: Administration, client: ClientLogin, args: Arguments) -> Iterat
 
 
 def _digest(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:
-    """A digest of the stored keys, by which a client finds HSMs that list the same ones."""
+    """Return a digest of the stored keys, by which a client finds HSMs that list the same ones."""
     with hsm.node.lock:
         return {"digest": hsm.node.listing.digest(continued=bool(args.get("continued")))}
 
 
 def _whose(client: ClientLogin) -> str | None:
-    """The user whose keys are visible; None (all keys) for an admin."""
+    """Return the user whose keys are visible; None (all keys) for an admin."""
     return None if client.role is UserRole.ADMIN else client.user
 
 
@@ -250,7 +250,7 @@ def _write(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
 
 
 def _family(hsm: Administration) -> str:
-    """An identifier that clones share, derived from their masking key without revealing it."""
+    """Return an identifier that clones share, derived from their masking key without revealing it."""
     return hashlib.sha256(b"masking key of" + hsm.node.keyring.token_key).hexdigest()[:16]
 
 

@@ -126,7 +126,7 @@ def _unwrap(key: StoredObject, _: StoredObject | None, args: Arguments, token_ke
 
 
 def _gcm_wrap(secret: bytes, value: bytes, args: Arguments) -> bytes:
-    """The IV, the encrypted key and the tag."""
+    """Return the IV, the encrypted key and the tag."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     iv = secrets.token_bytes(_GCM_IV_BYTES)
@@ -173,7 +173,7 @@ def _digest(args: Arguments) -> HashAlgorithm:
 
 
 def _signed_data(args: Arguments) -> bytes:
-    """The message or its digest, which rsa-pkcs takes in a DigestInfo (cloudhsm_cli-crypto-sign-rsa-pkcs)."""
+    """Return the message or its digest, which rsa-pkcs takes in a DigestInfo (cloudhsm_cli-crypto-sign-rsa-pkcs)."""
     from asn1crypto.algos import DigestInfo
 
     data = base64.b64decode(args["data"])
@@ -190,7 +190,7 @@ def _signed_data(args: Arguments) -> bytes:
 
 
 def _hashing(args: Arguments) -> HashAlgorithm | Prehashed:
-    """How the data is hashed: not at all if it is the digest."""
+    """Return how the data is hashed: not at all if it is the digest."""
     from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 
     digest = _digest(args)

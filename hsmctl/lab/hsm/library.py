@@ -105,7 +105,7 @@ class Library:
         others: Callable[[int], Iterable[int]],
         send_event: Callable[[Mapping[str, object]], None],
     ) -> None:
-        """`others` gives, for a slot, a logged-in session of every other user who has objects."""
+        """Prepare the library; `others` gives, for a slot, a session of every other user who has objects."""
         self._folder = folder
         self._record = record
         self._others = others
@@ -129,7 +129,7 @@ class Library:
 
     @property
     def session_keys(self) -> int:
-        """The number of generated keys that end with their session."""
+        """Return the number of generated keys that end with their session."""
         return len(self._generated_in)
 
     def install(self, module: Module) -> Module:
@@ -183,7 +183,7 @@ class Library:
         }
 
     def _answer(self, function: Callable[..., int | None], original: Callable[..., int], *arguments: int) -> int:
-        """The return value of a call. An exception must not reach ctypes, which would return CKR_OK."""
+        """Return the return value of a call. An exception must not reach ctypes, which would return CKR_OK."""
         try:
             return (original if self._bypassed else function)(*arguments) or 0
         except Failed as failed:
@@ -292,7 +292,7 @@ class Library:
             self._found[session] += foreign
 
     def _public_keys_of_others(self, session: int, template: dict[int, bytes]) -> list[int]:
-        """Their handles work in every session, because all tokens have one key. A shared key is found only once."""
+        """Find other users' public keys, each once. All tokens have one key, so the handles work in any session."""
 
         def by_value(at: int) -> dict[object, int]:
             handles = self._softhsm.find(at, template)
@@ -427,7 +427,7 @@ class Library:
         return complete
 
     def _check_available(self, session: int, key: int) -> None:
-        """The key availability check. It does not apply to session keys, or to KMS, which has a client of its own."""
+        """Run the key availability check. It skips session keys, and KMS, which has a client of its own."""
         if not self._lacks_second_hsm() or self._softhsm.read(session, key, Cka.TOKEN) != YES:
             return
         kms = self._record.tokens.get("kmsuser")
@@ -435,7 +435,7 @@ class Library:
             raise Failed(Ckr.FUNCTION_FAILED)
 
     def _check_no_quorum(self, session: int, service: str, *keys: int) -> None:
-        """PKCS#11 cannot pass approvals. UNCONFIRMED: the return value."""
+        """Refuse keys with a quorum, because PKCS#11 cannot pass approvals. UNCONFIRMED: the return value."""
         for key in keys:
             if key not in self._quorums:
                 self._quorums[key] = KeyQuorum.of(self._softhsm.read(session, key, CKA_QUORUM))
@@ -490,13 +490,13 @@ class Library:
 
 @lru_cache(maxsize=256)
 def _missing_places(form: Form, asked: tuple[int, ...]) -> list[int]:
-    """Which of the attributes that a caller reads such an object does not have on CloudHSM."""
+    """Return which of the attributes that a caller reads such an object does not have on CloudHSM."""
     return [place for place, attribute in enumerate(asked) if not templates.has_attribute(Call.READ, form, attribute)]
 
 
 @lru_cache(maxsize=256)
 def _added_places(form: Form, asked: tuple[int, ...]) -> list[int]:
-    """Which of them only CloudHSM has."""
+    """Return the positions of the requested attributes that only CloudHSM has."""
     return [place for place, attribute in enumerate(asked) if attribute in ADDED.get(form, ())]
 
 

@@ -101,7 +101,7 @@ LONGEST_INPUT = {
 
 
 def for_softhsm(mechanism: Mechanism, *, signs: bool) -> Mechanism:
-    """SoftHSM's mechanism for a signature or for encryption; raises Failed if CloudHSM has none."""
+    """Return SoftHSM's mechanism for a signature or for encryption; raises Failed if CloudHSM has none."""
     if not LISTED.get(mechanism.number, Info(0, 0, 0)).flags & (_SIGNS if signs else _CRYPTS):
         raise Failed(Ckr.MECHANISM_INVALID)
     if mechanism.number in _PSS:
@@ -122,7 +122,7 @@ def generate_iv(mechanism: Mechanism) -> None:
 
 
 def oaep_hash(mechanism: Mechanism) -> str:
-    """The hash of OAEP; raises Failed for another hash in the mask, or a label."""
+    """Return the hash of OAEP; raises Failed for another hash in the mask, or a label."""
     digest, mask, _, _, label_length = mechanism.fields(5)
     if label_length:
         raise Failed(Ckr.MECHANISM_PARAM_INVALID)
@@ -137,7 +137,7 @@ def _hash_name(digest: int, mask: int) -> str:
 
 
 def oaep_decoded(block: bytes, hash_name: str) -> bytes:
-    """The message in a decrypted block; raises Failed if its padding is invalid."""
+    """Return the message in a decrypted block; raises Failed if its padding is invalid."""
     message = oaep_message(block, Padding(name="RSA_PKCS_OAEP", hash=hash_name))
     if message is None:
         raise Failed(Ckr.ENCRYPTED_DATA_INVALID)
@@ -152,7 +152,7 @@ class KeyWraps:
         self._session = session
 
     def wrap(self, mechanism: Mechanism, by: int, key: int) -> bytes:
-        """The wrapped key."""
+        """Return the wrapped key."""
         from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 
         number = mechanism.number
@@ -235,7 +235,7 @@ class KeyWraps:
             raise Failed(Ckr.WRAPPED_KEY_INVALID) from None
 
     def _value(self, key: int) -> bytes:
-        """The value of an extractable key, without SoftHSM's zeros: a secret, or a private key as PKCS#8."""
+        """Return the value of an extractable key, without SoftHSM's zeros: a secret, or a private key as PKCS#8."""
         from cryptography.hazmat.primitives.keywrap import aes_key_unwrap_with_padding
 
         with self._known_key() as (known, handle):
@@ -248,7 +248,7 @@ class KeyWraps:
 
     @contextmanager
     def _known_key(self) -> Iterator[tuple[bytes, int]]:
-        """Value and handle of a session key that wraps and unwraps."""
+        """Yield the value and handle of a session key that wraps and unwraps."""
         value = secrets.token_bytes(32)
         template = {Cka.CLASS: packed(SECRET), Cka.KEY_TYPE: packed(AES), Cka.VALUE: value}
         with self._softhsm.temporary("C_CreateObject", self._session, template) as handle:
@@ -280,17 +280,17 @@ _NATIVE = {_NO_PAD: _KW, _ZERO_PAD: _KWP}
 
 
 def _inner_hash(mechanism: Mechanism) -> str:
-    """The hash of OAEP in CK_RSA_AES_KEY_WRAP_PARAMS."""
+    """Return the hash of OAEP in CK_RSA_AES_KEY_WRAP_PARAMS."""
     return oaep_hash(Mechanism(OAEP, data_at(mechanism.fields(2)[1], len(packed(0)) * 5)))
 
 
 def _with_iv(mechanism: Mechanism, iv: ctypes.Array[ctypes.c_char]) -> Mechanism:
-    """Standard AES-GCM for CloudHSM's own, whose IV is in front of the data."""
+    """Return standard AES-GCM for CloudHSM's own, whose IV is in front of the data."""
     return Mechanism(GCM, packed(ctypes.addressof(iv), len(iv), 8 * len(iv), *mechanism.fields(6)[3:]))
 
 
 def _padded_key_wrap(encrypt: Callable[[bytes], bytes], value: bytes) -> bytes:
-    """RFC 5649, with a function that encrypts one block."""
+    """Wrap a value by RFC 5649, with a function that encrypts one block."""
     head = bytes.fromhex("a65959a6") + len(value).to_bytes(4)
     padded = value + bytes(-len(value) % 8)
     if len(padded) == 8:
@@ -299,7 +299,7 @@ def _padded_key_wrap(encrypt: Callable[[bytes], bytes], value: bytes) -> bytes:
 
 
 def _key_wrap(encrypt: Callable[[bytes], bytes], head: bytes, padded: bytes) -> bytes:
-    """RFC 3394, with this initial value."""
+    """Wrap a value by RFC 3394, with this initial value."""
     parts = [padded[start : start + 8] for start in range(0, len(padded), 8)]
     for step in range(6 * len(parts)):
         block = encrypt(head + parts[step % len(parts)])

@@ -91,7 +91,7 @@ class Node:
         self.module.finalize()
 
     def open_token(self, user: str) -> tuple[int, str]:
-        """The slot and internal PIN of a crypto user's token, which stays logged in from now on."""
+        """Return the slot and internal PIN of a crypto user's token, which stays logged in from now on."""
         access = self.record.tokens[user]
         with self.lock:
             if user not in self._sessions:
@@ -99,7 +99,7 @@ class Node:
         return access.slot, access.pin
 
     def count_objects(self, user: str) -> int:
-        """The number of objects in a user's token."""
+        """Return the number of objects in a user's token."""
         if user in self.record.tokens:
             return sum(1 for _ in object_files(self.folder.tokens / user))
         return 0
@@ -139,7 +139,7 @@ class Node:
                 reopen()
 
     def total(self) -> int:
-        """The number of objects of all crypto users, counting shared ones once; counted as files, without logins."""
+        """Count the objects of all crypto users, shared ones once. It counts files, and so needs no login."""
         return len({name for user in self.record.tokens for name in object_files(self.folder.tokens / user)})
 
     def make(
@@ -227,7 +227,7 @@ class Node:
         return [entry for entry in known if entry.names]
 
     def _completed_report(self, entry: ChangeReport) -> ChangeReport:
-        """The report of an interrupted call, with the objects that it completed."""
+        """Return the report of an interrupted call, with the objects that it completed."""
         token = self.folder.tokens / entry.user
         quarantine = self.folder.quarantine / entry.user
         token_key = bytes.fromhex(self.record.token_key)
@@ -237,7 +237,7 @@ class Node:
         return self._outbox.finish(entry, tuple(name for name in entry.names or () if name in there))
 
     def _sessions_of_others(self, slot: int) -> Iterator[int]:
-        """A logged-in session of each user who has objects, except for the user of this slot."""
+        """Yield a logged-in session of each user who has objects, except for the user of this slot."""
         for user, access in self.record.tokens.items():
             if access.slot != slot and self.count_objects(user):
                 if user not in self._sessions:
@@ -256,6 +256,6 @@ class Node:
 
 
 def _change_event(entry: ChangeReport) -> Mapping[str, object]:
-    """The event that reports created or deleted objects to the supervisor."""
+    """Return the event that reports created or deleted objects to the supervisor."""
     kind = "destroyed" if entry.destroys else "created"
     return {"event": kind, "user": entry.user, "names": entry.names, "number": entry.number}

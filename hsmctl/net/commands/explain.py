@@ -89,7 +89,7 @@ def explain(
 
 
 def _with_admissions(session: Session, cluster: Cluster, rows: Sequence[PairRow]) -> Iterator[PairRow]:
-    """The rows with hsmctl's own plan for a host of the context that the cluster's security group does not allow."""
+    """Add hsmctl's own plan to the rows of a context's host that the cluster's security group does not allow."""
     admissions: dict[str, tuple[str, str]] = {}
     for row in rows:
         findings = list(row.findings)
@@ -171,7 +171,7 @@ def _group_by_cause(rows: Sequence[PairRow]) -> list[list[PairRow]]:
 
 
 def _not_reachable(rows: Sequence[PairRow]) -> list[PairRow]:
-    """The pairs that are not reachable, worst first."""
+    """Return the pairs that are not reachable, worst first."""
     order = list(map(str, WORST_FIRST))
     unreachable = [row for row in rows if row.verdict != NetVerdict.REACHABLE]
     return sorted(unreachable, key=lambda row: order.index(NetVerdict(row.verdict)))

@@ -123,7 +123,7 @@ def exposure(
 
 
 def reaching(session: Session, cluster: str) -> tuple[str, ...]:
-    """Unregistered sources that can reach a cluster's HSMs according to the network configuration, and unknowns.
+    """Name the unregistered sources that the network configuration lets reach the HSMs, and what is unknown.
 
     Raises:
         HsmctlError: the network cannot be read.

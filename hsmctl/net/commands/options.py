@@ -39,7 +39,7 @@ class PortsType(click.ParamType[tuple[int, ...]]):
     name = "ports"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> tuple[int, ...]:
-        """The ports in their order."""
+        """Return the ports in their order."""
         ports: list[int] = []
         for part in str(value).split(","):
             match = re.fullmatch(r"([0-9]{1,5})(?:-([0-9]{1,5}))?", part)
@@ -92,12 +92,12 @@ class NetOptions:
 
     @property
     def first_port(self) -> int:
-        """The port that a snapshot selects."""
+        """Return the port that a snapshot selects."""
         return (self.ports or PORTS)[0]
 
     @property
     def families(self) -> tuple[int, ...] | None:
-        """The address families that were asked for."""
+        """Return the address families that were asked for."""
         return {"4": (4,), "6": (6,), "both": (4, 6)}.get(self.family or "")
 
 
@@ -149,7 +149,7 @@ def from_file(question: NetOptions) -> LoadedInquiry:
 
 
 def with_clients(loaded: LoadedInquiry, clients: tuple[Client, ...]) -> LoadedInquiry:
-    """The same question about other clients."""
+    """Return the same question about other clients."""
     return replace(loaded, inquiry=replace(loaded.inquiry, clients=clients))
 
 
@@ -184,7 +184,7 @@ def collect_snapshot(session: Session, ends: Endpoints, question: NetOptions) ->
 def endpoints_of(
     session: Session, cluster: Cluster, question: NetOptions, also: Sequence[str] = ()
 ) -> tuple[Endpoints, Mapping[str, str]]:
-    """The cluster with the clients that were typed or are registered, and the registered names."""
+    """Return the cluster with the clients that were typed or are registered, and the registered names."""
     entries = session.connection.context.clients
     typed_clients = question.typed_clients or [
         entry.name for entry in session.connection.use(ExpectedClients).entries(cluster) if entry.source
@@ -200,7 +200,7 @@ def endpoints_of(
 
 
 def cluster_of(session: Session, question: NetOptions) -> Cluster:
-    """The cluster, after a check that the account is the right one."""
+    """Return the cluster, after a check that the account is the right one."""
     session.check_account(question.cluster)
     return session.connection.account.with_hsm(question.hsm, question.cluster)
 
@@ -229,7 +229,7 @@ def _from_aws(session: Session, question: NetOptions) -> LoadedInquiry:
 
 
 def _client(word: str, entries: Sequence[ClientEntry]) -> Client:
-    """The client registered under this name, else the client that the word describes."""
+    """Return the client registered under this name, else the client that the word describes."""
     entry = next((entry for entry in entries if entry.name == word), None)
     if entry is not None and not entry.source:
         raise UsageError(

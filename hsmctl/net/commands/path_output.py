@@ -79,12 +79,12 @@ class PairRow:
 
     @property
     def called(self) -> str:
-        """The client's registered name, else its id or address."""
+        """Return the client's registered name, else its id or address."""
         return self.name or self.client
 
     @property
     def deciding(self) -> list[NetFindingRow]:
-        """Findings because of which the verdict is not reachable."""
+        """Return the findings because of which the verdict is not reachable."""
         return [finding for finding in self.findings if finding.severity in _DECIDING]
 
     @property
@@ -172,7 +172,7 @@ def needed_fix(row: PairRow) -> object:
 
 
 def remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
-    """Findings that are not drawn with a path: the first of each code, with the number of pairs that have it."""
+    """Yield the findings that are not drawn with a path: the first of each code, with its number of pairs."""
     first_and_count_by_code: dict[str, tuple[NetFindingRow, int]] = {}
     for row in rows:
         for finding in row.findings:
@@ -193,7 +193,7 @@ def _path(direction: str, row: PairRow, hops: Sequence[HopRow], columns: int, *,
 
 
 def _hop(hop: HopRow, client: str, *, wide: bool) -> str:
-    """One hop: the client by its name, a hop with findings by its full id."""
+    """Return one hop: the client by its name, a hop with findings by its full id."""
     length = _SHORT_ID
     if wide or hop.codes:
         length = USUAL_WIDTH
@@ -210,7 +210,7 @@ def _hop(hop: HopRow, client: str, *, wide: bool) -> str:
 
 
 def _similar_pairs(drawn_row: PairRow, rows: Sequence[PairRow]) -> Iterator[str]:
-    """The other pairs, without the client or port that they share with the drawn pair."""
+    """Yield the other pairs, without the client or port that they share with the drawn pair."""
     for row in rows[:_MAX_SIMILAR]:
         text = row.hsm
         if row.called != drawn_row.called:

@@ -88,7 +88,7 @@ class NetProbed:
 
 
 def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
-    """The rows with their verdict."""
+    """Return the rows with their verdict."""
     verdicts = [row.verdict for row in rows]
     compared = [row for row in rows if row.agreement in (Agreement.AGREES, Agreement.CONTRADICTS)]
     agreeing_count = sum(row.agreement == Agreement.AGREES for row in compared)
@@ -101,7 +101,7 @@ def probe_document(rows: tuple[ProbeRow, ...]) -> NetProbed:
 
 
 def _exit(rows: Sequence[ProbeRow]) -> ExitCode:
-    """Exit code as in net explain, but DENIED if every row, or every unknown row, failed for lack of permission."""
+    """Return the exit code of `net explain`, but DENIED if every row, or every unknown one, lacked a permission."""
     code = NetVerdict(worst([row.verdict for row in rows])).exit_code
     deciding_rows = rows
     if code is ExitCode.UNKNOWN:
@@ -137,7 +137,7 @@ def _lines(document: NetProbed, page: Page) -> Iterator[str]:
 
 
 def _sentences(rows: Sequence[ProbeRow]) -> Iterator[str]:
-    """One line per result, with all HSMs and ports that have it."""
+    """Yield one line per result, with all HSMs and ports that have it."""
     ports_by_result: dict[tuple[str, str, str], dict[str, list[int]]] = {}
     for row in rows:
         ports_by_result.setdefault((row.client, row.says, row.agreement), {}).setdefault(row.hsm, []).append(row.port)
@@ -178,19 +178,19 @@ def _table(rows: Sequence[ProbeRow], page: Page) -> list[str]:
 
 
 def symbol(row: ProbeRow) -> Mark:
-    """Symbol of a pair; a successful probe is proof."""
+    """Return the symbol of a pair; a successful probe is proof."""
     if row.verdict == NetVerdict.REACHABLE:
         return Mark.PROVED
     return NetVerdict(row.verdict).mark
 
 
 def answer_words(row: ProbeRow) -> str:
-    """Result of the connection, in words."""
+    """Return the result of the connection, in words."""
     return (row.answer or "not probed").replace("open_tls", "open, TLS").replace("_", " ").replace("tls", "TLS")
 
 
 def _static_cell(row: ProbeRow) -> str:
-    """The static verdict, marked where the probe contradicts it."""
+    """Return the static verdict, marked where the probe contradicts it."""
     text = row.static or "–"
     if row.agreement == Agreement.CONTRADICTS:
         text += f" {Mark.ATTENTION.glyph}"
@@ -328,7 +328,7 @@ def probe(
 
 
 def _clients(session: Session, typed_clients: Sequence[str], cluster_id: str, *, local: bool) -> tuple[str, ...]:
-    """The named clients; if none are named, only this machine (--local) or the cluster's with host or exec.
+    """Return the named clients; if none are named, only this machine (--local) or the cluster's with host or exec.
 
     Raises:
         Conflict: the context has no such client, or none at all.
@@ -362,7 +362,7 @@ _SHARE_FOR_AWS = 2 / 3
 def _from_file(
     session: Session, question: options.NetOptions
 ) -> tuple[Cluster, Mapping[_PairKey, PairResult], tuple[str, ...]]:
-    """The HSMs in a snapshot, and the verdicts for its clients."""
+    """Return the HSMs in a snapshot, and the verdicts for its clients."""
     inquiry = options.from_file(replace(question, typed_clients=())).inquiry
     cluster = Cluster(cluster_id="", state=ClusterState.ACTIVE, region="", hsms=inquiry.hsms)
     all_pairs = replace(inquiry, ports=question.ports or inquiry.ports, families=(4, 6), asked=None)
@@ -395,7 +395,7 @@ def _from_aws(
 
 
 def _by_client_name(session: Session, pairs: Sequence[PairResult]) -> Mapping[_PairKey, PairResult]:
-    """Static verdicts by the names of the registered clients."""
+    """Return the static verdicts by the names of the registered clients."""
     names = {entry.source: entry.name for entry in session.connection.context.clients if entry.source}
     return {(names[pair.client], pair.hsm, pair.port, pair.family): pair for pair in pairs if pair.client in names}
 
@@ -498,7 +498,7 @@ def _with_measurements(row: ProbeRow, result: ProbeResult) -> ProbeRow:
 
 
 def _with_codes(sentence: str, codes: Sequence[str], result: ProbeResult | None) -> str:
-    """The sentence with its codes; AWS does not confirm that HSMs listen on ports other than 2223."""
+    """Return the sentence with its codes; AWS does not confirm that HSMs listen on ports other than 2223."""
     notes = list(codes)
     if result and result.answer is ProbeAnswer.REFUSED and result.target.port != PORTS[0]:
         notes.append(f"Client SDK 5 needs only port {PORTS[0]}")

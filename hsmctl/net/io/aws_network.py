@@ -54,11 +54,11 @@ class AwsNetwork(Service):
 
     @property
     def calls(self) -> int:
-        """Number of requests sent so far. Every page counts; retries by botocore do not."""
+        """Return the number of requests sent so far. Every page counts; retries by botocore do not."""
         return self._calls
 
     def read(self, query: NetworkQuery) -> NetworkAnswer | NetworkFailure:
-        """The whole answer, all its pages, or the reason why there is none; ids that are unknown are left out."""
+        """Return all pages of the answer, or the reason why there is none; unknown ids are left out."""
         return self._read(query, OPERATIONS[query.kind])
 
     def instances(self, region: str, instance_ids: Sequence[str]) -> dict[str, InstanceDetails] | NetworkFailure:
@@ -90,7 +90,7 @@ class AwsNetwork(Service):
         return NetworkAnswer(rows=rows, fetched_at=self.clock.now())
 
     def _rows(self, client: BaseClient, source: AwsOperation, request: Request) -> Iterator[JsonObject]:
-        """Rows of all pages.
+        """Yield the rows of all pages.
 
         Raises:
             Unreachable: AWS returned only part of the rows.
@@ -108,7 +108,7 @@ class AwsNetwork(Service):
             token = next_token
 
     def _call(self, client: BaseClient, source: AwsOperation, parameters: Request) -> Mapping[str, Any]:
-        """One page.
+        """Request one page.
 
         Raises:
             UsageError: this version of botocore does not support the operation.
@@ -127,7 +127,7 @@ class AwsNetwork(Service):
 
 
 def _kept_rows(answer: Mapping[str, Any], source: AwsOperation) -> Iterator[JsonObject]:
-    """Rows of one page, reduced to the fields that the source keeps."""
+    """Yield the rows of one page, reduced to the fields that the source keeps."""
     rows: list[Mapping[str, Any]] = [answer]
     for key in source.rows:
         rows = [row for parent in rows for row in parent.get(key) or ()]
@@ -145,7 +145,7 @@ def _kept_fields(row: Mapping[str, object], names: frozenset[str]) -> dict[str, 
 
 
 def _kept_value(value: object, names: frozenset[str]) -> object:
-    """The value as JSON, without fields that are not in `names`."""
+    """Return the value as JSON, without fields that are not in `names`."""
     if isinstance(value, Mapping):
         return _kept_fields(value, names)
     if isinstance(value, list):

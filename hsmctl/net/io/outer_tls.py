@@ -90,7 +90,7 @@ def classify_certificate(der: bytes, anchors: Sequence[x509.Certificate], now: d
 
 
 def certificate_in_handshake(received: bytes | bytearray) -> bytes:
-    """The server certificate (DER) from an unencrypted TLS 1.2 handshake (RFC 5246, 7.4.2); empty if there is none."""
+    """Return the server certificate (DER) of an unencrypted TLS 1.2 handshake (RFC 5246, 7.4.2), or nothing."""
     messages = bytearray()
     offset = 0
     while received[offset : offset + 1] == bytes([_HANDSHAKE_RECORD]):
@@ -108,6 +108,6 @@ def certificate_in_handshake(received: bytes | bytearray) -> bytes:
 
 
 def _is_aws_name(name: x509.Name) -> bool:
-    """Whether this is the name in AWS's certificates: O=AWS, CN=CloudHSM."""
+    """Return whether this is the name in AWS's certificates: O=AWS, CN=CloudHSM."""
     values = {attribute.oid: attribute.value for attribute in name}
     return values.get(NameOID.ORGANIZATION_NAME) == "AWS" and values.get(NameOID.COMMON_NAME) == "CloudHSM"

@@ -76,7 +76,7 @@ class Question:
 def explain(
     snapshot: Snapshot, client: Client, question: Question, open_paths: OpenPaths | None = None
 ) -> tuple[PairResult, ...]:
-    """The answer for each port; `open_paths` saves work if there are many questions about one snapshot."""
+    """Return the answer for each port; `open_paths` saves work if there are many questions about one snapshot."""
     check = _Check(snapshot, as_range(snapshot, client, question.family), question, open_paths)
     if check.client.cidr is not None:
         return check.of_range(check.client.cidr)
@@ -176,7 +176,7 @@ class _Check:
         return tuple(_node_or_pod(*results) for results in zip(as_node, as_pod, strict=True))
 
     def _of_every_way(self, client: Endpoint, hsm: Endpoint, ends: _Ends) -> tuple[PairResult, ...]:
-        """If the way through a public NAT gateway is blocked, what is missing is a route that avoids it."""
+        """Judge every way. If that through a public NAT gateway is blocked, a route that avoids it is missing."""
         cluster = as_cluster(self._snapshot, hsm, self._question.group_id, self._question.subnet_ids)
         flow = PacketFlow(direction=Direction.FORWARD, source=client, destination=cluster)
         forward, reply = _follow_both(self._snapshot, flow)
@@ -199,7 +199,7 @@ def _node_or_pod(as_node: PairResult, as_pod: PairResult) -> PairResult:
 
 
 def _blocked_behind_public_nat(forward: PacketPath, pair: PairResult) -> bool:
-    """Whether a hop from the gateway on stops the request or the reply; the ends themselves do not count."""
+    """Return whether a hop from the gateway on stops the request or the reply; the ends themselves do not count."""
     if forward.public_nat_step is None:
         return False
     hops_before_steps = 2 if forward.sender.interface else 1  # the client and its security groups
@@ -231,7 +231,7 @@ def _check_paths(
 
 
 def _add_reasons(forward: PacketPath, hops: Iterable[CheckedHop]) -> Iterator[CheckedHop]:
-    """The hops, with the owner in each finding about something that another account hides."""
+    """Yield the hops, with the owner in each finding about something that another account hides."""
     for hop, findings in hops:
         named = tuple(add_reason(forward.snapshot.accounts, finding, forward.sender.vpc_id) for finding in findings)
         if named == findings:
@@ -266,7 +266,7 @@ def _follow_both(snapshot: Snapshot, flow: PacketFlow) -> tuple[PacketPath, Pack
 
 
 def _hidden_connection(reply: PacketPath) -> str:
-    """The gateway or peering of another account at which the reply is lost from sight; a VPC may be behind it."""
+    """Return another account's gateway or peering at which the reply is lost from sight; a VPC may be behind it."""
     if reply.site_gateway:
         return ""
     connection_ids = [step.id for step in reply.steps if step.kind in (HopKind.TRANSIT_GATEWAY, HopKind.PEERING)]
@@ -397,7 +397,7 @@ def _repairs(cause: NetFinding, consequence: NetFinding) -> bool:
 
 
 def merge_directions(forward: Sequence[NetFinding], reply: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
-    """Findings of both directions; one that is the same in both appears once."""
+    """Return the findings of both directions; one that is the same in both appears once."""
     merged: dict[tuple[object, ...], NetFinding] = {}
     for finding in (*forward, *reply):
         key = (finding.code, finding.severity, finding.evidence, finding.sentence, finding.fix)
@@ -416,7 +416,7 @@ A virtual interface may allow more.
 
 
 def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
-    """The remarks on the two directions."""
+    """Yield the remarks on the two directions."""
     yield from _appliance_mode(forward, reply)
     yield from _asymmetry(forward, reply)
     yield from _packet_size(forward, reply)
@@ -431,7 +431,7 @@ def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> It
 
 
 def _appliance_mode(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
-    """The attachments through which request and reply get to different appliances of one VPC."""
+    """Yield the attachments through which request and reply get to different appliances of one VPC."""
     if _appliances(forward) != _appliances(reply):
         for attachment in forward.inspections:
             if attachment in reply.inspections and not attachment.appliance_mode:
@@ -443,7 +443,7 @@ def _appliances(path: PacketPath) -> set[str]:
 
 
 def _asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
-    """Different paths for request and reply are allowed, but a stateful appliance on only one of them drops packets."""
+    """Judge different paths for request and reply: a stateful appliance on only one of them drops packets."""
     if forward.via == reply.via or forward.blocked or reply.blocked or forward.has_unknown_source:
         return
     findings = (add_reason(path.snapshot.accounts, finding) for path in (forward, reply) for finding in path.findings)
@@ -463,7 +463,7 @@ def _asymmetry(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
 
 
 def _packet_size(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
-    """If a hop allows smaller packets than the ends send, TCP connects but the TLS handshake may hang."""
+    """Report a hop that allows smaller packets than the ends send: TCP connects, but TLS may hang."""
     kinds = {step.kind for path in (forward, reply) for step in path.steps}
     for limiting_kinds, size in _MTUS:
         if kinds & limiting_kinds:

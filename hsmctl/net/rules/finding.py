@@ -116,7 +116,7 @@ class FindingCode(StrEnum):
 
     @property
     def severity(self) -> NetSeverity:
-        """The default severity: a code blocks unless it is listed below."""
+        """Return the default severity: a code blocks unless it is listed below."""
         return _SEVERITIES.get(self, NetSeverity.BLOCK)
 
 
@@ -158,7 +158,7 @@ class NetVerdict(Scale):
 
     @property
     def untested_word(self) -> str:
-        """The word for people if no probe has run: the configuration can only allow a path."""
+        """Return the word for people if no probe has run: the configuration can only allow a path."""
         return "allowed" if self is NetVerdict.REACHABLE else self.value
 
 
@@ -193,11 +193,11 @@ class FixStep(NamedTuple):
 
     @property
     def identity(self) -> object:
-        """Equal for steps of which only one can be run."""
+        """Return a value that is equal for steps of which only one can be run."""
         return self.creates or self
 
     def with_number(self, number: int) -> AwsCommand:
-        """The command with this rule number."""
+        """Return the command with this rule number."""
         return AwsCommand(f"{self.command.call} --rule-number {number}")
 
 
@@ -228,7 +228,7 @@ class NetFinding:
     """Where the fix must be run; "" if that is unknown or does not matter."""
 
     def with_fix_of(self, cause: NetFinding) -> NetFinding:
-        """This finding with the fix of the one that explains it."""
+        """Return this finding with the fix of the one that explains it."""
         return replace(self, fix=cause.fix, steps=cause.steps, fix_at=cause.fix_at)
 
     @property
@@ -240,12 +240,12 @@ class NetFinding:
 
     @property
     def blocks(self) -> bool:
-        """Whether this alone stops the connection."""
+        """Return whether this alone stops the connection."""
         return self.severity is NetSeverity.BLOCK
 
     @property
     def decides(self) -> bool:
-        """Whether it changes the verdict to something other than reachable."""
+        """Return whether it changes the verdict to something other than reachable."""
         return self.severity in (NetSeverity.BLOCK, NetSeverity.UNKNOWN, NetSeverity.DEGRADED)
 
 
@@ -310,7 +310,7 @@ class PairResult:
 
     @property
     def link(self) -> str:
-        """What the client connects through; empty if the path is not known."""
+        """Return what the client connects through; empty if the path is not known."""
         kinds = {hop.kind for hop in self.forward.hops}
         for kind, name in _LINKS.items():
             if kind in kinds:
@@ -324,7 +324,7 @@ class PairResult:
 
     @property
     def _overlaps(self) -> bool:
-        """Whether a local route takes packets that are meant for another network with the same addresses."""
+        """Return whether a local route takes packets that are meant for another network with the same addresses."""
         return any(finding.code is FindingCode.RT_LOCAL_CAPTURE for finding in self.findings)
 
     @property
@@ -339,14 +339,14 @@ class PairResult:
 
     @property
     def primary(self) -> NetFinding | None:
-        """The first finding that decided the verdict, or None if the HSM is reachable."""
+        """Return the first finding that decided the verdict, or None if the HSM is reachable."""
         if self.verdict is NetVerdict.REACHABLE:
             return None
         return next(finding for finding in self.findings if _VERDICTS.get(finding.severity) is self.verdict)
 
 
 def summary(verdicts: Sequence[str], *, tested: bool = False) -> str:
-    """`1 of 3 paths blocked, 2 allowed`; only tested paths are called reachable."""
+    """Sum up verdicts as in `1 of 3 paths blocked, 2 allowed`; only tested paths are called reachable."""
     counts = Counter(map(NetVerdict, verdicts))
     parts: list[str] = []
     for verdict in WORST_FIRST:
@@ -398,18 +398,18 @@ def _first_command(step: FixStep) -> str:
 
 
 def verdict_of(findings: Iterable[NetFinding]) -> NetVerdict:
-    """The verdict of these findings: blocked, then unknown, then degraded; warnings do not count."""
+    """Return the verdict of these findings: blocked, then unknown, then degraded; warnings do not count."""
     worst = min((finding.severity for finding in findings), key=_RANK.__getitem__, default=NetSeverity.INFO)
     return _VERDICTS.get(worst, NetVerdict.REACHABLE)
 
 
 def aws_command(*words: str) -> AwsCommand:
-    """An AWS CLI command, quoted for a shell: ids in a snapshot file may contain any text."""
+    """Return an AWS CLI command, quoted for a shell: ids in a snapshot file may contain any text."""
     return AwsCommand(shlex.join(words))
 
 
 def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
-    """The result for a range: verdict and paths of its worst part, and every finding with the parts that have it."""
+    """Merge the results for a range: verdict and paths of its worst part, and every finding with its parts."""
     order = list(NetVerdict)
     worst = max(parts.values(), key=lambda pair: order.index(pair.verdict))
     findings: dict[tuple[object, ...], NetFinding] = {}
@@ -423,7 +423,7 @@ def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
 
 
 def too_fragmented(name: str) -> NetFinding:
-    """Finding: a range has more parts than are checked."""
+    """Report that a range has more parts than are checked."""
     return make_finding(
         FindingCode.CIDR_TOO_FRAGMENTED,
         Direction.BOTH,
@@ -434,7 +434,7 @@ def too_fragmented(name: str) -> NetFinding:
 
 
 def _merge_key(finding: NetFinding) -> tuple[object, ...]:
-    """What equal findings about two parts have in common: everything but the addresses."""
+    """Return what equal findings about two parts have in common: everything but the addresses."""
     resources = tuple(evidence for evidence in finding.evidence if "/" not in evidence)
     return (finding.code, finding.severity, finding.direction, resources, finding.fix)
 

@@ -60,7 +60,7 @@ def combine(static: str | None, probe: ProbeResult | None) -> Combined:
 
 
 def probe_alone(probe: ProbeResult) -> tuple[NetVerdict, str] | None:
-    """The verdict of a probe by itself, and what happened; None if it did not test the HSM."""
+    """Return the verdict of a probe by itself, and what happened; None if it did not test the HSM."""
     outcome = _outcome(probe)
     if outcome is _Outcome.NOTHING:
         return None
@@ -94,7 +94,7 @@ _ANSWERS = {
 
 
 def _outcome(probe: ProbeResult) -> _Outcome:
-    """What a result means for the path; failed attempts matter more than a successful one between them."""
+    """Return what a result means for the path; failed attempts matter more than a successful one between them."""
     outcome = _ANSWERS[probe.answer]
     if outcome is _Outcome.SERVER and probe.intermittent:
         return _Outcome.INTERMITTENT

@@ -28,7 +28,7 @@ _PRIVATE_TARGETS = frozenset({TargetKind.PEERING, TargetKind.TRANSIT_GATEWAY, Ta
 
 
 def check_route_state(path: PacketPath, table: RouteTable, choice: RouteChoice) -> Iterator[NetFinding]:
-    """A route works only while it is active; EC2 does not explain its other state `filtered`."""
+    """Check that a route is active, as it must be to work; EC2 does not explain its other state `filtered`."""
     if choice.route.state == "active":
         return
     direction = path.direction
@@ -57,7 +57,7 @@ def check_route_state(path: PacketPath, table: RouteTable, choice: RouteChoice) 
 def ambiguous_prefix_lists(
     table: RouteTable, cidr: Cidr, rivals: tuple[Route, Route], direction: Direction
 ) -> NetFinding:
-    """Two prefix lists contain the same prefix: AWS may use either target."""
+    """Report that two prefix lists contain the same prefix: AWS may use either target."""
     lists = tuple(route.prefix_list for route in rivals)
     return make_finding(
         FindingCode.RT_AMBIGUOUS_PREFIX_LIST,
@@ -69,7 +69,7 @@ def ambiguous_prefix_lists(
 
 
 def shadowed(table: RouteTable, choice: RouteChoice, direction: Direction) -> Iterator[NetFinding]:
-    """If the chosen route fails: the private route that it takes precedence over, if there is one."""
+    """Report the private route, if any, over which a failing route takes precedence."""
     if choice.runner_up is None or choice.route.kind is TargetKind.LOCAL:
         return
     cidr, route = choice.runner_up
@@ -87,7 +87,7 @@ def shadowed(table: RouteTable, choice: RouteChoice, direction: Direction) -> It
 
 
 def local_route_captures(vpc_id: str, cidr: Cidr | None, destination: Endpoint, direction: Direction) -> NetFinding:
-    """The local route matches all addresses of the VPC's own range, even if another network has them too."""
+    """Report that the local route takes all addresses of the VPC's range, although another network has them too."""
     where = f"{cidr or 'a range'} of {vpc_id}"
     fix = "aws ec2 create-nat-gateway help"
     evidence = [vpc_id]
@@ -102,14 +102,14 @@ def local_route_captures(vpc_id: str, cidr: Cidr | None, destination: Endpoint, 
 
 
 def vgw_not_attached(vgw_id: str, vpc_id: str, direction: Direction) -> NetFinding:
-    """A virtual private gateway serves only the VPC it is attached to."""
+    """Report a virtual private gateway that is not attached to the VPC, and so does not serve it."""
     fix = aws_command("ec2", "attach-vpn-gateway", "--vpn-gateway-id", vgw_id, "--vpc-id", vpc_id)
     sentence = f"{vgw_id} is not attached to {vpc_id}."
     return make_finding(FindingCode.VGW_NOT_ATTACHED, direction, sentence, evidence=(vgw_id, vpc_id), fix=fix)
 
 
 def vgw_not_a_transit(vgw_id: str, destination: Endpoint, direction: Direction) -> NetFinding:
-    """A virtual private gateway connects its VPC to on-premises networks, not to other VPCs."""
+    """Report a route to another VPC over a virtual private gateway, which only leads to on-premises networks."""
     return make_finding(
         FindingCode.VGW_NOT_A_TRANSIT,
         direction,
@@ -120,7 +120,7 @@ def vgw_not_a_transit(vgw_id: str, destination: Endpoint, direction: Direction) 
 
 
 def source_dest_check(interface_id: str, direction: Direction) -> NetFinding:
-    """An interface drops packets for other addresses while its source/destination check is on."""
+    """Report an interface that drops packets for other addresses, because its source/destination check is on."""
     verb = "modify-network-interface-attribute"
     return make_finding(
         FindingCode.ENI_SRC_DST_CHECK,
@@ -132,14 +132,14 @@ def source_dest_check(interface_id: str, direction: Direction) -> NetFinding:
 
 
 def middlebox(identifier: str, kind: TargetKind, direction: Direction) -> NetFinding:
-    """No AWS API shows what an appliance or a firewall does with a packet."""
+    """Report an appliance or a firewall on the path; no AWS API shows what it does with a packet."""
     sentence = f"the path runs through {identifier} ({kind}), whose rules are not visible."
     fix = Command("net probe", cluster=SAME_CLUSTER)
     return make_finding(FindingCode.RT_MIDDLEBOX, direction, sentence, evidence=(identifier,), fix=fix)
 
 
 def routing_loop(subnet_id: str, destination: Endpoint, direction: Direction) -> NetFinding:
-    """A packet that returns to a subnet takes the same route again, until its hop limit ends it."""
+    """Report a packet that returns to a subnet, and so takes the same route until its hop limit ends it."""
     return make_finding(
         FindingCode.RT_LOOP,
         direction,
@@ -150,7 +150,7 @@ def routing_loop(subnet_id: str, destination: Endpoint, direction: Direction) ->
 
 
 def core_network(identifier: str, direction: Direction) -> NetFinding:
-    """Cloud WAN is not checked."""
+    """Report that cloud WAN is not checked."""
     return make_finding(
         FindingCode.CLOUDWAN_OPAQUE,
         direction,
@@ -161,7 +161,7 @@ def core_network(identifier: str, direction: Direction) -> NetFinding:
 
 
 def encryption_enforced(vpc_id: str, through: str, direction: Direction) -> NetFinding:
-    """A VPC that enforces encryption only allows traffic through exempt types of gateways."""
+    """Report that a VPC enforces encryption, and so only allows traffic through exempt types of gateways."""
     return make_finding(
         FindingCode.ENCRYPTION_CONTROL_ENFORCED,
         direction,
@@ -196,7 +196,7 @@ _LINK_IS_UP = frozenset({FindingCode.VGW_PROPAGATION_OFF, FindingCode.VPN_STATIC
 
 
 def missing_route(path: PacketPath, table: RouteTable, subnet: Subnet) -> Iterator[NetFinding]:
-    """No route matches the destination; if the snapshot shows why, that comes first."""
+    """Report that no route matches the destination; if the snapshot shows why, that comes first."""
     cidr = _missing_route_prefix(path)
     finding = make_finding(
         FindingCode.RT_NO_ROUTE,
@@ -209,7 +209,7 @@ def missing_route(path: PacketPath, table: RouteTable, subnet: Subnet) -> Iterat
 
 
 def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iterator[NetFinding]:
-    """Internet, carrier and local gateways drop packets for private addresses; NAT gateways carry no replies."""
+    """Report a gateway that drops packets for private addresses, or a NAT gateway, which carries no replies."""
     cidr = _missing_route_prefix(path)
     outcome = "which cannot deliver them"
     if route.kind is TargetKind.NAT and path.direction is Direction.FORWARD:
@@ -226,7 +226,7 @@ def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iter
 
 
 def rerouted(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> NetFinding | None:
-    """A finding about a link that leads elsewhere, with a fix: a route over the right link, or else a new link."""
+    """Give a finding about a link that leads elsewhere its fix: a route over the right link, or a new link."""
     table = path.snapshot.table_of(subnet)
     if finding is None or table is None or not path.destination.vpc_id:
         return finding
@@ -241,7 +241,7 @@ def rerouted(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> Ne
 
 
 def _add_route(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | list[FixStep]:
-    """The step that routes the prefix to the destination; it replaces a route that would take precedence."""
+    """Return the step that routes the prefix to the destination; it replaces a route that would take precedence."""
     target = missing_route_target(path, table.vpc_id)
     if target is None:
         return _describe_command(table)
@@ -255,7 +255,7 @@ def _add_route(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | list[Fi
 
 
 def _with_causes(path: PacketPath, table: RouteTable, finding: NetFinding) -> Iterator[NetFinding]:
-    """Why a route is missing, then the finding. A route that went with its link comes back with it, too."""
+    """Yield why a route is missing, then the finding. A route that went with its link comes back with it, too."""
     causes = tuple(_why_missing(path, table))
     yield from causes
     obstacles = [cause for cause in causes if cause.blocks and cause.code not in _LINK_IS_UP]
@@ -295,7 +295,7 @@ def vanished_peering(path: PacketPath, vpc_id: str, peering_id: str) -> Iterator
 
 
 def peering_to_destination(path: PacketPath, vpc_id: str) -> Peering | None:
-    """The peering between this VPC and that of the destination that is active or about to be, or None."""
+    """Return the peering between this VPC and that of the destination that is active or about to be, or None."""
     peerings = (path.snapshot.peerings or {}).values()
     usable = [
         peering for peering in peerings if peering.joins(vpc_id, path.destination.vpc_id) and not peering.has_ended
@@ -304,7 +304,7 @@ def peering_to_destination(path: PacketPath, vpc_id: str) -> Peering | None:
 
 
 def missing_route_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
-    """What connects this VPC with the destination, as the target of the missing route, or None."""
+    """Return what connects this VPC with the destination, as the target of the missing route, or None."""
     snapshot = path.snapshot
     destination_vpc_id = path.destination.vpc_id
     if not destination_vpc_id:
@@ -337,6 +337,6 @@ def _transit_gateways_of(snapshot: Snapshot, vpc_id: str) -> set[str]:
 
 
 def _missing_route_prefix(path: PacketPath) -> Cidr:
-    """The prefix for a missing route: the VPC's prefix with the destination, or the range that it stands for."""
+    """Return the prefix for a missing route: the VPC's prefix with the destination, or the range that it stands for."""
     destination = path.destination
     return path.snapshot.vpc_cidr_at(destination.vpc_id, destination.address) or destination.prefixes[0]

@@ -40,14 +40,14 @@ from hsmctl.net.rules.transit_path import from_hidden_place, from_site, from_sub
 
 
 def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
-    """The path of a packet that starts in a subnet."""
+    """Return the path of a packet that starts in a subnet."""
     path = PacketPath(snapshot, flow)
     _leave(path, flow.source.subnet)
     return path
 
 
 def follow_reply(forward: PacketPath) -> PacketPath:
-    """The path of the reply: to the address that the HSM sees, and from each NAT gateway on to the sender before it."""
+    """Follow the reply to the address that the HSM sees, and from each NAT gateway on to the sender before it."""
     request = forward.flow
     flow = PacketFlow(Direction.RETURN, source=request.destination, destination=request.source, way=request.way)
     if forward.has_unknown_source:
@@ -70,7 +70,7 @@ def _leave(path: PacketPath, start: Subnet | None) -> None:
 
 
 def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
-    """The path of a packet from an on-premises network: through the gateway that the reply uses, else the best one."""
+    """Follow a packet from an on-premises network through the gateway that the reply uses, else the best one."""
     if reply.site_gateway:
         return _through_gateway(snapshot, flow, reply.site_gateway)
     gateways = site_gateways(snapshot, flow.destination.vpc_id)
@@ -82,7 +82,7 @@ def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) ->
 
 
 def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
-    """The path of a packet from a VPC that is not visible: over the connections that the reply uses."""
+    """Return the path of a packet from a VPC that is not visible: over the connections that the reply uses."""
     path = PacketPath(snapshot, flow)
     path.limit_references(reply.references)
     gateway_ids = [step.id for step in reply.steps if step.kind is HopKind.TRANSIT_GATEWAY]
@@ -98,7 +98,7 @@ def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPa
 
 
 def _no_way_in(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
-    """No gateway leads into this VPC; the findings about the reply say why."""
+    """Report that no gateway leads into this VPC; the findings about the reply say why."""
     path = PacketPath(snapshot, flow)
     path.add_hop(HopKind.VPN_GATEWAY, flow.destination.vpc_id)
     path.add_findings(*(finding for finding in reply.findings if finding.direction is Direction.BOTH))
@@ -188,7 +188,7 @@ def _come_out(path: PacketPath, subnets: tuple[Subnet, ...]) -> None:
 
 
 def _is_local(path: PacketPath, subnet: Subnet) -> bool:
-    """Whether the subnet's route table certainly delivers the packet within the destination's VPC."""
+    """Return whether the subnet's route table certainly delivers the packet within the destination's VPC."""
     table = path.snapshot.table_of(subnet)
     if table is None or any(unread_lists(table)):
         return False
@@ -251,7 +251,7 @@ def _over_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
 
 
 def _through_appliance(path: PacketPath, _subnet: Subnet, route: Route) -> None:
-    """An appliance decides itself where it sends a packet, and through which of its interfaces."""
+    """Follow a packet to an appliance, which decides itself where it sends it, and through which interface."""
     interface = path.snapshot.interface_named(route.target)
     appliance_id = interface.id if interface else route.target
     path.add_hop(HopKind.APPLIANCE, appliance_id, via=True)
@@ -262,7 +262,7 @@ def _through_appliance(path: PacketPath, _subnet: Subnet, route: Route) -> None:
 
 
 def _through_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    """A packet that the firewall passes goes on, unchanged, from the subnet of the endpoint."""
+    """Follow a packet through a firewall: it goes on, unchanged, from the subnet of the endpoint."""
     endpoint = path.snapshot.firewall_endpoints.get(route.target)
     endpoint_subnet = path.snapshot.subnets.get(endpoint.subnet_id) if endpoint else None
     if endpoint_subnet is not None:
@@ -277,7 +277,7 @@ def _through_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
 
 
 def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    """A NAT gateway opens IPv4 connections with its own address from its own subnet; it carries no replies."""
+    """Follow a packet through a NAT gateway, which sends IPv4 from its own address and subnet, and no replies."""
     gateway = path.snapshot.nat_gateways.get(route.target)
     if path.direction is Direction.RETURN or path.family == 6 or path.avoids(route):
         _to_unsuitable_target(path, subnet, route)
@@ -304,7 +304,7 @@ def _through_nat(path: PacketPath, subnet: Subnet, route: Route) -> None:
 
 
 def _behind_regional_nat(path: PacketPath, gateway: NatGateway) -> NetFinding:
-    """Why the path is unknown behind a regional gateway that is no dead end."""
+    """Return why the path is unknown behind a regional gateway that is no dead end."""
     table = path.snapshot.tables.get(gateway.id)
     if table is None:
         return not_read("RouteTables", f"the route table of {gateway.id}", path.direction)
@@ -315,7 +315,7 @@ def _behind_regional_nat(path: PacketPath, gateway: NatGateway) -> NetFinding:
 
 
 def _unread_device(path: PacketPath, section: str, subnet: Subnet, route: Route) -> NetFinding:
-    """Only the owner of a shared VPC sees its NAT gateways and endpoints."""
+    """Report a NAT gateway or endpoint that was not read; in a shared VPC only the owner sees them."""
     if path.snapshot.is_shared(subnet.vpc_id):
         return of_other_account(route.kind, route.target, path.direction)
     return not_read(section, f"the subnet and address of {route.target}", path.direction)

@@ -47,14 +47,14 @@ def document(report: PostureReport) -> PostureShown:
 
 
 def _exit(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> ExitCode:
-    """NO if a failed rule is medium or worse, PARTIAL if something is unknown."""
+    """Return the exit code: NO if a failed rule is medium or worse, PARTIAL if something is unknown."""
     if any(row.outcome == PostureOutcome.BROKEN and row.severity != Severity.LOW for row in rows):
         return ExitCode.NO
     return ExitCode.PARTIAL if counts[PostureOutcome.UNKNOWN] else ExitCode.OK
 
 
 def _summary(rows: Sequence[PostureRuleRow], counts: Mapping[str, int]) -> str:
-    """`3 failed (1 critical, 2 high), 1 unknown, 30 passed`."""
+    """Count the results, as in `3 failed (1 critical, 2 high), 1 unknown, 30 passed`."""
     broken = [row.severity for row in rows if row.outcome == PostureOutcome.BROKEN]
     severities = ", ".join(f"{broken.count(each)} {each}" for each in Severity if each in broken)
     told = [f"{len(broken)} failed ({severities})"] if broken else []
@@ -145,14 +145,14 @@ def _mark(row: PostureRuleRow) -> Mark:
 
 
 def level(row: PostureRuleRow) -> Level:
-    """The level of a rule's result for monitoring."""
+    """Return the level of a rule's result for monitoring."""
     if row.outcome == PostureOutcome.BROKEN:
         return Severity(row.severity).level
     return Level.UNKNOWN if row.outcome == PostureOutcome.UNKNOWN else Level.OK
 
 
 def _check(shown: PostureShown) -> Check:
-    """The verdict for monitoring; a failed rule counts more than an unknown one."""
+    """Return the verdict for monitoring; a failed rule counts more than an unknown one."""
     cases = [
         Case(
             labels={"rule": row.rule, "scope": row.scope, "severity": row.severity},
@@ -190,7 +190,7 @@ posture_timeout = click.option(
 
 
 def posture_checks(session: Session) -> PostureChecks:
-    """The service, for a command that asks AWS for the caller and the clusters only once."""
+    """Return the service, for a command that asks AWS for the caller and the clusters only once."""
     session.account()
     return session.connection.use(PostureChecks)
 

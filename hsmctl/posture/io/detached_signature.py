@@ -38,6 +38,6 @@ def signed_by(public_key: str, signature: bytes, data: bytes) -> bool:
 
 
 def key_fingerprint(public_key: str) -> str:
-    """SHA-256 of the key as `openssl pkey -pubin -outform DER | sha256sum` prints it."""
+    """Return the SHA-256 of the key as `openssl pkey -pubin -outform DER | sha256sum` prints it."""
     encoded = load_pem_public_key(public_key.encode()).public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return sha256(encoded).hexdigest()

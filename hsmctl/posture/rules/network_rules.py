@@ -42,7 +42,7 @@ def exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Observatio
 
 
 def internet_routes(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-02."""
+    """Check the subnets of the HSMs for routes to the internet (NW-02)."""
     for subnet_id in dict.fromkeys(hsm.subnet_id for hsm in facts.cluster.hsms if hsm.subnet_id):
         subnet = found.snapshot.subnets.get(subnet_id)
         table = found.snapshot.table_of(subnet) if subnet else None
@@ -58,7 +58,7 @@ def internet_routes(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Obser
 
 
 def own_rules(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-03."""
+    """Check that the cluster's security group allows the HSM ports among its members (NW-03)."""
     return _of_group(found, facts, _missing_rules, f"allows ports {_FIRST_PORT}-{_LAST_PORT} among its members")
 
 
@@ -71,7 +71,7 @@ def _missing_rules(group: SecurityGroup, region: str) -> Iterator[Observation]:
 
 
 def other_rules(found: NetworkAccess, facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-04."""
+    """Check that the cluster's security group opens no other ports (NW-04)."""
     return _of_group(found, facts, _needless_rules, "opens no other ports")
 
 
@@ -135,7 +135,7 @@ def _closing_commands(opened: AccessFound, network: NetworkAccess, region: str) 
 
 
 def _change(operation: str, group_id: str, ports: tuple[int, int], source: str) -> str:
-    """The command about one rule; `source` is an address range, a prefix list or a security group."""
+    """Return the command about one rule; `source` is an address range, a prefix list or a security group."""
     if "/" in source:
         who = f"Ipv6Ranges=[{{CidrIpv6={source}}}]" if ":" in source else f"IpRanges=[{{CidrIp={source}}}]"
     elif source.startswith("pl-"):
@@ -147,7 +147,7 @@ def _change(operation: str, group_id: str, ports: tuple[int, int], source: str) 
 
 
 def _of_own_subnet(seen: Observation, facts: ClusterFacts) -> Observation:
-    """In a shared VPC only its owner changes subnets and routes, and sees its flow logs and endpoints."""
+    """Adapt an observation to a shared VPC, whose owner alone changes routes and sees flow logs and endpoints."""
     known = facts.subnets.value if isinstance(facts.subnets, Ok) else {}
     owners = {known[name].owner for name in facts.cluster.subnets.values() if name in known} - {"", facts.account}
     if owners:
@@ -156,7 +156,7 @@ def _of_own_subnet(seen: Observation, facts: ClusterFacts) -> Observation:
 
 
 def flow_logs(logged: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-05."""
+    """Check that flow logs cover the HSMs (NW-05)."""
     vpc = facts.cluster.vpc_id
     region = facts.cluster.region
     hsms = facts.cluster.hsms
@@ -176,7 +176,7 @@ def flow_logs(logged: frozenset[str], facts: ClusterFacts) -> Iterator[Observati
 
 
 def api_endpoint(vpcs: frozenset[str], facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-06. The endpoint needs a group that admits HTTPS, or its private DNS would cut clients off from the API."""
+    """Check for an API endpoint (NW-06). Its group must admit HTTPS, or its private DNS would cut clients off."""
     vpc = facts.cluster.vpc_id
     region = facts.cluster.region
     if vpc in vpcs:
@@ -197,7 +197,7 @@ def api_endpoint(vpcs: frozenset[str], facts: ClusterFacts) -> Iterator[Observat
 
 
 def subnets(known: Mapping[str, SubnetSettings], facts: ClusterFacts) -> Iterator[Observation]:
-    """NW-07."""
+    """Check that the cluster's subnets have free addresses and assign no public ones (NW-07)."""
     for name in facts.cluster.subnets.values():
         if (subnet := known.get(name)) is None:
             yield unknown(f"{name} is not visible to this account", name)

@@ -24,11 +24,11 @@ class PostureOutcome(StrEnum):
 
     @property
     def word(self) -> str:
-        """What it is called in texts for people."""
+        """Return what it is called in texts for people."""
         return {"broken": "failed", "kept": "passed"}.get(self.value, self.value.replace("-", " "))
 
     def mark_for(self, severity: Severity) -> Mark:
-        """Its sign; that of a failed rule says how severe the rule is."""
+        """Return its sign; that of a failed rule says how severe the rule is."""
         match self:
             case PostureOutcome.BROKEN:
                 return severity.mark
@@ -61,27 +61,27 @@ class Observation:
 
 
 def broken(says: str, about: str = "", fix: str = "") -> Observation:
-    """The rule is broken."""
+    """Report that the rule is broken."""
     return Observation(outcome=PostureOutcome.BROKEN, says=says, about=about, fix=fix)
 
 
 def kept(says: str) -> Observation:
-    """The rule is kept; `says` is the evidence."""
+    """Report that the rule is kept; `says` is the evidence."""
     return Observation(outcome=PostureOutcome.KEPT, says=says)
 
 
 def unknown(says: str, about: str = "", fix: str = "") -> Observation:
-    """It could not be found out."""
+    """Report that it could not be found out."""
     return Observation(outcome=PostureOutcome.UNKNOWN, says=says, about=about, fix=fix, grade=None)
 
 
 def not_applicable(says: str) -> Observation:
-    """The rule does not apply."""
+    """Report that the rule does not apply."""
     return Observation(outcome=PostureOutcome.NOT_APPLICABLE, says=says, grade=None)
 
 
 def or_kept(found: Iterable[Observation], says: str) -> Iterator[Observation]:
-    """The observations; if there are none, the rule is kept."""
+    """Yield the observations; if there are none, the rule is kept."""
     seen = tuple(found)
     yield from seen or (kept(says),)
 

@@ -20,7 +20,7 @@ from hsmctl.recovery.what_if import WhatIfs
 
 
 def _select_region(ctx: click.Context, _: click.Parameter, region: str | None) -> str | None:
-    """--region also does what it does for every command."""
+    """Let --region also do what it does for every command."""
     if region:
         ctx.ensure_object(Session).typed["region"] = region
     return region

@@ -64,12 +64,12 @@ class SignedManifest:
 
     @property
     def digest(self) -> str:
-        """SHA-256 of the file."""
+        """Return the SHA-256 of the file."""
         return sha256(self.data).hexdigest()
 
     @property
     def signer(self) -> str:
-        """SHA-256 of the public key."""
+        """Return the SHA-256 of the public key."""
         return key_fingerprint(self.public_key)
 
     def write(self, file: Path) -> None:
@@ -93,7 +93,7 @@ class SignedManifest:
 
 
 def read_manifest(file: Path, digest: str) -> Manifest:
-    """The manifest in a file whose signature was verified when it had this SHA-256."""
+    """Return the manifest in a file whose signature was verified when it had this SHA-256."""
     data = _read(file)
     if sha256(data).hexdigest() != digest:
         raise Conflict(str(file), "it was changed after its signature was verified", "use an unchanged copy")
@@ -115,7 +115,7 @@ def _damage(data: bytes) -> str:
 
 
 def _manifest(fields: Mapping[str, Any]) -> Manifest:
-    """One that 0.2.0 or an earlier version has signed has the keys of `as_user` alone."""
+    """Parse a manifest. One that 0.2.0 or an earlier version has signed has the keys of `as_user` alone."""
     return Manifest(
         cluster_id=str(fields["cluster_id"]),
         taken_at=datetime.fromisoformat(fields["taken_at"]).astimezone(UTC),

@@ -35,12 +35,12 @@ class ManifestEntry:
 
     @property
     def fingerprint(self) -> str:
-        """What stands for a key's value; empty for users and for keys without a check value."""
+        """Return what stands for a key's value; empty for users and for keys without a check value."""
         return self.check_value + self.public_sha256
 
     @property
     def users(self) -> set[str]:
-        """The owner of a key, and the users that it is shared with."""
+        """Return the owner of a key, and the users that it is shared with."""
         return {*self.attributes.get("owners", "").split(), *self.attributes.get("shared-users", "").split()}
 
 
@@ -62,7 +62,7 @@ class Manifest:
 
     @property
     def scope(self) -> KeyScope:
-        """Whose keys it has."""
+        """Return whose keys it has."""
         crypto_users = (user.name for user in self.users if user.attributes.get("role") == Role.CRYPTO_USER)
         unlisted = (
             UnlistedUser(user=name, reason=UnlistedReason.NOT_ASKED, why="the manifest does not have its keys")
@@ -73,7 +73,7 @@ class Manifest:
         return KeyScope.of(len(self.keys), self.listed_by, unlisted, counted_keys)
 
     def keys_seen_by(self, users: Collection[str]) -> tuple[ManifestEntry, ...]:
-        """The keys that these of its crypto users are known to have listed."""
+        """Return the keys that these of its crypto users are known to have listed."""
         if {*users} >= {*self.listed_by}:
             return self.keys
         return tuple(key for key in self.keys if not key.users.isdisjoint(users))
@@ -115,7 +115,7 @@ def user_entries(users: Iterable[HsmUser]) -> tuple[ManifestEntry, ...]:
 
 
 def key_entries(keys: Iterable[ReportedKey]) -> tuple[ManifestEntry, ...]:
-    """The entries of the token keys; no backup holds session keys."""
+    """Return the entries of the token keys; no backup holds session keys."""
     return tuple(_key_entry(key) for key in keys if key.token)
 
 
@@ -157,7 +157,7 @@ _SAME: tuple[Callable[[ManifestEntry], Hashable], ...] = (
 def differences(
     wanted: Sequence[ManifestEntry], restored: Sequence[ManifestEntry]
 ) -> tuple[tuple[BackupDifference, ...], int]:
-    """How the restored entries differ, worst first, and how many of them the manifest does not have."""
+    """Return how the restored entries differ, worst first, and how many of them the manifest does not have."""
     found: list[BackupDifference] = []
     for same in _SAME:
         pairs, wanted, restored = _pair_entries(wanted, restored, same)
@@ -169,7 +169,7 @@ def differences(
 def _pair_entries(
     wanted: Sequence[ManifestEntry], restored: Sequence[ManifestEntry], same: Callable[[ManifestEntry], Hashable]
 ) -> tuple[list[tuple[ManifestEntry, ManifestEntry]], list[ManifestEntry], list[ManifestEntry]]:
-    """The pairs, and what is left of both sides."""
+    """Return the pairs, and what is left of both sides."""
     free: dict[Hashable, list[ManifestEntry]] = {}
     for entry in restored:
         free.setdefault(same(entry), []).append(entry)
@@ -184,7 +184,7 @@ def _pair_entries(
 
 
 def _compare_pair(wanted: ManifestEntry, restored: ManifestEntry) -> BackupDifference | None:
-    """How a pair differs; attributes that only one release of cloudhsm-cli prints are left out."""
+    """Return how a pair differs; attributes that only one release of cloudhsm-cli prints are left out."""
     if wanted.fingerprint != restored.fingerprint:
         return _difference(wanted, Mismatch.DIFFERENT, "different key value in the backup")
     then, now = ({"label": each.name, **each.attributes} for each in (wanted, restored))

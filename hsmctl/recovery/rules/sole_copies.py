@@ -21,7 +21,7 @@ _CHECK = Command("sync check", cluster=SAME_CLUSTER)
 
 
 def by_readings(readings: Sequence[Reading], lost: set[str], left: set[str]) -> Iterator[RecoveryFinding]:
-    """The keys without a copy afterwards, and those with a single one, from the inventory of each HSM."""
+    """Yield the keys without a copy afterwards, and those with a single one, from the inventory of each HSM."""
     read = {each.replica.name: each.outcome.value for each in readings if isinstance(each.outcome, Ok)}
     if missing := sorted((lost | left) - read.keys()):
         yield RecoveryFinding(TOPIC, UNKNOWN, f"not read: {some(missing)}", _CHECK)
