@@ -263,6 +263,8 @@ class Assumptions:
         if not listing.listed_by:
             for error in listing.errors.values():
                 raise error
+            if listing.needs_no_login:
+                return _not_tested("the keys of every crypto user are only counted")
             fix = self._connection.use(PasswordPlaces).missing_login_hint(self._cluster.cluster_id)
             untested = _not_tested("the context has no crypto user with a stored password", fix)
             return replace(untested, detail=f"the cluster has {some(listing.scope.unlisted_users) or 'none'}")

@@ -128,6 +128,14 @@ def _healthy_scope(report: CoverageReport) -> KeyScope:
     """
     seen = report.evidence
     scope = seen.key_scope
+    if seen.needs_no_login:
+        create = Command(
+            "user create",
+            Blank("NAME"),
+            cluster=seen.cluster_id,
+            options={"--role": "crypto-user", "--sink": Blank("PLACE"), "--save": True},
+        )
+        raise Conflict("no crypto user can log in", "a restore test needs one", "create one, without keys: " + create)
     if scope is None and seen.users is not None and not seen.failures:
         raise Conflict("no crypto user", "only a crypto user can list keys", ADD_CRYPTO_USER)
     against = _unhealthy(report)

@@ -15,6 +15,7 @@ from hsmctl.state.recall import recall
 from hsmctl.status.rules.key_check import needs_key_check
 from hsmctl.sync.check_sources import is_only_counted
 from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 CHECK_SECONDS = 180.0
@@ -68,7 +69,7 @@ class PeriodicSyncChecks(Service):
         long_ago = now - max(timedelta(days=1), every)
         memory = recall(self.connection.history, cluster.cluster_id, now)
         users = self._stored_users(cluster) or self.connection.named_crypto_users(cluster.cluster_id)
-        checks = [memory.last_key_check(user) for user in users or ("",)]
+        checks = [memory.last_sufficient_check(user) for user in users or ("",)]
         listed_at = min(check.at if check and check.at < now + every else long_ago for check in checks)
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
 
@@ -77,17 +78,25 @@ class PeriodicSyncChecks(Service):
         if not self.connection.host_names(cluster):
             raise UsageError("it has no client host", hint=ADD_CLIENT)
         named_users = self.connection.named_crypto_users(cluster.cluster_id)
-        if not named_users:
+        deadline = self.clock.monotonic() + CHECK_SECONDS
+        if not (named_users or self._needs_no_login(cluster, deadline)):
             hint = self.connection.use(PasswordPlaces).missing_login_hint(cluster.cluster_id)
             raise UsageError("it has no crypto user with a password", hint=hint)
         stored_users = self._stored_users(cluster)
-        if not stored_users:
+        if named_users and not stored_users:
             raise UsageError(f"the password of {named_users[0]} is not stored", "an exporter cannot ask for it")
-        deadline = self.clock.monotonic() + CHECK_SECONDS
         self.use(SyncChecks).check_cluster(cluster, frozenset(EvidenceLevel), deadline=deadline, may_prompt=False)
         for user in named_users:
             if user not in stored_users:
                 yield f"the sync check of {cluster.cluster_id} left out {user}: its password is not stored"
+
+    def _needs_no_login(self, cluster: Cluster, deadline: float) -> bool:
+        """Whether the keys of all its crypto users may be compared by count; a client host names these users."""
+        listings = self.use(KeyListings)
+        listing = within(
+            lambda: listings.list(cluster, only=()), "the client host", clock=self.clock, deadline=deadline
+        )
+        return listing.needs_no_login
 
     def _stored_users(self, cluster: Cluster) -> list[str]:
         """The crypto users that the cluster's settings name, if their passwords are stored."""

@@ -19,8 +19,9 @@ from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
+from hsmctl.sync.rules.next_steps import failed_hsm_steps
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
-from hsmctl.sync.rules.situation import READING_FAILED, EarlierActions, Purchase
+from hsmctl.sync.rules.situation import READING_FAILED, EarlierActions, Purchase, Situation
 
 MINUTE = timedelta(minutes=1)
 GOOD, FAULTY, _ = three_hsms().hsms
@@ -246,6 +247,20 @@ def test_a_failed_hsm_is_replaced_checked_and_removed():
     assert due(CHECKED, hsms=three, hold=None) == {"hsm remove"}
     assert due(CHECKED, missing(), hsms=three) == {"sync hold release"}
     assert due(CHECKED, missing(), hsms=three, hold=None) == {"hsm remove"}
+
+
+def test_the_only_hsm_is_removed_after_its_replacement():
+    problems = judged(CHECKED, hsms=(FAILED, NEW), hold=None, bought=(BOUGHT,))
+    commands = [step.command for problem in problems for step in problem.remedy.steps if step.due and step.command]
+    assert "hsm remove" in [command.verb for command in commands]
+
+
+@pytest.mark.parametrize(("hsms", "is_waived"), [((FAULTY, NEW), True), ((GOOD, FAULTY, NEW), False)])
+def test_a_removal_waives_the_size_only_if_the_cluster_had_one_hsm(hsms, is_waived):
+    actions = EarlierActions(purchases=(BOUGHT,))
+    situation = Situation(cluster=replace(three_hsms(), hsms=hsms), now=NOW, actions=actions, unhealthy={FAULTY.hsm_id})
+    *_, removal, _ = failed_hsm_steps(FAULTY, situation)
+    assert ("--allow-outage" in removal.command) is is_waived
 
 
 def replacing(counts, key=LISTED, via="login"):

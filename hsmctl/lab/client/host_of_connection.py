@@ -17,11 +17,14 @@ PID_FILE = "sshd.pid"
 
 
 def host_of_connection(lab: LabFolder, client_port: int, hsm_port: int) -> str:
-    """The name of the host whose process connected from `client_port`."""
+    """The name of the host whose process connected from `client_port`; empty for KMS, which is in the supervisor."""
     sockets = _sockets(client_port, hsm_port)
     for pid_file in lab.further_clients.glob(f"*/{PID_FILE}"):
         if any(sockets & _open_files(pid) for pid in descendants(int(pid_file.read_text()))):
             return pid_file.parent.name
+    supervisor_pid, *_ = lab.lock.read_text().split()
+    if sockets & _open_files(int(supervisor_pid)):
+        return ""
     return host_name(1)
 
 

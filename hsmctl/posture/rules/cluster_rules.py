@@ -139,7 +139,7 @@ def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool
     if known is None or known.last_check is None:
         return False
     recent_checks = [look for look in known.observations if look.verdict and known.at - look.at <= RECENT]
-    listed_keys = any(check.key_count or UNATTRIBUTED_KEYS in check.scope.subjects for check in recent_checks)
+    listed_keys = any(check.has_checked_keys or UNATTRIBUTED_KEYS in check.scope.subjects for check in recent_checks)
     return listed_keys or set(report.evidence.counts.get(KEY_METRIC, {}).values()) == {0}
 
 

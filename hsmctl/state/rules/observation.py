@@ -53,6 +53,8 @@ class Subject(NamedTuple):
     name: str = ""
 
 
+COUNTED_KEYS = Subject(Topic.CHECK, "counts")
+"""Marks a sync check that had no keys to list, because those of every crypto user may be compared by count."""
 UNATTRIBUTED_KEYS = Subject(Topic.KEYS)
 """The keys of a check by an earlier release, which did not store who listed them. Any whole listing covers it."""
 UNEXPLAINED_VERDICT = Subject(Topic.CHECK)
@@ -182,6 +184,11 @@ class Observation:
         """Whether it is a sync check that found no problem."""
         return self.verdict in PASSING_VERDICTS
 
+    @property
+    def has_checked_keys(self) -> bool:
+        """Whether it listed keys, or counted those that nobody is to list."""
+        return self.key_count is not None or COUNTED_KEYS in self.scope.subjects
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Memory:
@@ -209,6 +216,13 @@ class Memory:
         """The newest sync check that listed keys on every HSM: as this user, or as all the users that it tried."""
         checks = (look for look in reversed(self.observations) if look.verdict)
         return next((check for check in checks if keys_of(user) in check.scope.subjects), None)
+
+    def last_sufficient_check(self, user: str = "") -> Observation | None:
+        """The newest check that a schedule accepts. Without a user, it may be one that had no keys to list."""
+        if user:
+            return self.last_key_check(user)
+        checks = (look for look in reversed(self.observations) if look.verdict)
+        return next((check for check in checks if check.scope.subjects & {UNATTRIBUTED_KEYS, COUNTED_KEYS}), None)
 
     def last_check(self, now: datetime) -> Observation | None:
         """The newest sync check, if it is recent."""

@@ -32,7 +32,7 @@ def keys_listed_at(status: ClusterStatus) -> datetime | None:
     if status.facts is None:
         return None
     memory = value_or(status.facts.memory, Memory())
-    checks = [memory.last_key_check(user) for user in ("", *status.facts.checked_users)]
+    checks = [memory.last_sufficient_check(user) for user in ("", *status.facts.checked_users)]
     if None in checks or _unlisted_users(status):
         return None
     return min(check.at for check in checks if check)
@@ -42,7 +42,7 @@ def _unlisted_users(status: ClusterStatus) -> list[str]:
     """The crypto users that the last check of keys left out, although their keys must be listed."""
     if status.facts is None:
         return []
-    check = value_or(status.facts.memory, Memory()).last_key_check()
+    check = value_or(status.facts.memory, Memory()).last_sufficient_check()
     return unaccepted(check.unlisted_users, status.facts.accepted_users) if check else []
 
 

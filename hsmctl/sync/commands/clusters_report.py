@@ -15,6 +15,7 @@ from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.sync.all_clusters import ClusterOutcome, Skipped
 from hsmctl.sync.commands.evidence_report import Coverage, coverage_check, coverage_document, coverage_lines
 from hsmctl.sync.commands.replica_report import CHECK, SyncReport, comparison_check, document
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 from hsmctl.sync.rules.result import EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 
@@ -98,10 +99,14 @@ def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
     yield f"{report.says}."
     for row in report.clusters:
         heading = ("", f"{page.clusters.full(row.cluster_id)}:")
-        if row.coverage and (row.exit or page.wide or row.coverage.skipped_hosts):
+        if row.coverage and (row.exit or page.wide or row.coverage.skipped_hosts or _has_unequal_counts(row)):
             yield from (*heading, *coverage_lines(row.coverage, page))
         elif row.comparison and (row.exit or page.wide):
             yield from (*heading, *CHECK.lines(row.comparison, page))
+
+
+def _has_unequal_counts(row: ClusterRow) -> bool:
+    return row.coverage is not None and any(finding.kind == EvidenceKind.COUNT for finding in row.coverage.findings)
 
 
 def _mark(row: ClusterRow) -> Mark:

@@ -237,6 +237,8 @@ def _lacks_set_up(session: Session, outcome: ClusterOutcome) -> bool:
         return False
     cluster = outcome.cluster
     has_settings = session.connection.host_names(cluster) and session.connection.named_crypto_users(cluster.cluster_id)
+    if outcome.report.evidence.needs_no_login:
+        return False
     return bool(cluster.active_hsms) and (outcome.report.evidence.is_unserved or not has_settings)
 
 
@@ -273,13 +275,15 @@ def _advise_setting(session: Session, result: EvidenceResult) -> None:
     """Name the setting for lack of which users or keys were not listed."""
     context = session.connection.context_of(result.cluster)
     evidence = result.report.evidence
+    if evidence.needs_no_login:
+        return
     if evidence.users is None:
         if not has_client_host(context):
             session.out.advise("to check users too, " + client_hint(context, "host"))
     elif EvidenceLevel.LOGIN in result.levels and not any(entry.user for entry in context.tokens):
         failed_without_terminal = EvidenceLevel.LOGIN in evidence.failures and not session.out.interactive
         if not (context.user and context.password) or (failed_without_terminal and not is_stored(context.password)):
-            owners = some([user.name for user in evidence.users if user.may_own_keys]) or "crypto users"
+            owners = some([other.user for other in evidence.unlisted if not other.accepted]) or "crypto users"
             hint = session.connection.use(PasswordPlaces).missing_login_hint(evidence.cluster_id)
             session.out.advise(f"to check the keys of {owners} too, " + hint)
 

@@ -37,6 +37,11 @@ class ClusterKeyListing:
         listed_keys = sum(key.token for key in self.keys)
         return KeyScope.of(listed_keys, self.listed_by, self.unlisted, self.count.beside(listed_keys))
 
+    @property
+    def needs_no_login(self) -> bool:
+        """Whether nobody listed keys, and those of every crypto user may be compared by count."""
+        return not self.listed_by and bool(self.unlisted) and all(other.accepted for other in self.unlisted)
+
     def with_keys(self, user: str, keys: Sequence[ReportedKey], missed_keys: int = 0) -> ClusterKeyListing:
         """Return the listing with the keys of one more user. A public key may show its owner only to that owner."""
         by_reference = {key.reference: key for key in self.keys}

@@ -105,7 +105,7 @@ def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
         if finding.cause in (MISSING, LOST):
             return _MissingKey(finding, situation).steps()
         return _differing_key_steps(finding, situation)
-    if finding.name == KEY_METRIC and finding.cause == LASTING_GAP and _were_keys_listed_since(finding, situation):
+    if finding.name == KEY_METRIC and finding.cause == LASTING_GAP and _were_keys_checked_since(finding, situation):
         return _MissingKey(finding, situation).steps()
     if not own_steps and finding.repair:
         fix = Fix.of_hint(finding.repair)
@@ -120,8 +120,8 @@ def _mark_due(*steps: NextStep) -> Steps:
     return tuple(replace(step, due=step is first or (is_choice and step.action is first.action)) for step in steps)
 
 
-def _were_keys_listed_since(gap: CoverageFinding, situation: Situation) -> bool:
-    return any(look.key_count and look.at >= (gap.since or situation.now) for look in situation.observations)
+def _were_keys_checked_since(gap: CoverageFinding, situation: Situation) -> bool:
+    return any(look.has_checked_keys and look.at >= (gap.since or situation.now) for look in situation.observations)
 
 
 def _differing_key_steps(finding: CoverageFinding, situation: Situation) -> Steps:
@@ -333,7 +333,8 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     remaining = situation.remaining(leaving)
     remaining_ids = {other.hsm_id for other in remaining}
     bought_ids = replacements(hsm, situation)
-    is_replaced = len(remaining) >= 2 and bool(bought_ids & remaining_ids)
+    has_enough_hsms = len(remaining) >= 2 or len(situation.failed_hsms) == 1
+    is_replaced = has_enough_hsms and bool(bought_ids & remaining_ids)
     add = replace(add, done=is_replaced or situation.has_spare(leaving))
     if bought_ids and not add.done:
         return _mark_due(_support(situation, _ONE_IS_ENOUGH))
@@ -366,7 +367,9 @@ def hold_step(situation: Situation, key_steps: Sequence[Steps]) -> NextStep:
     if key_steps:
         return NextStep(StepAction.WAIT, "", "Keep the hold until the keys are known to be in order.", due=True)
     check = situation.last_check
-    has_passed = check and situation.hold and check.passed and check.key_count and check.at >= situation.hold.set_at
+    has_passed = (
+        check and situation.hold and check.passed and check.has_checked_keys and check.at >= situation.hold.set_at
+    )
     if situation.actions.is_hold_for_keys and not has_passed:
         return replace(_check(situation, "Check the keys before you release the hold"), due=True)
     return replace(_release(situation, "a check has passed"), due=True)
@@ -440,8 +443,17 @@ def addition_title(zones: Sequence[str]) -> str:
     return "Add an HSM"
 
 
+def _is_sole_replacement_left(situation: Situation, faulty: Collection[str]) -> bool:
+    """Whether the only other HSM that works was ordered for one of these, after it had failed."""
+    remaining = situation.remaining(faulty)
+    failed_hsms = [hsm for hsm in situation.failed_hsms if hsm.hsm_id in faulty]
+    return len(remaining) == 1 and any(remaining[0].hsm_id in replacements(hsm, situation) for hsm in failed_hsms)
+
+
 def _removal(situation: Situation, faulty: Sequence[str], reason: str) -> Steps:
     options: dict[str, OptionValue] = {"--allow-unequal": reason, "--update-clients": situation.has_client_hosts}
+    if len(situation.cluster.active_hsms) == 2 and _is_sole_replacement_left(situation, faulty):
+        options["--allow-outage"] = "the cluster had one HSM"
     remove = Command("hsm remove", *faulty, cluster=situation.cluster.cluster_id, options=options)
     says = "Keys that only it has, and that no check could list, are lost with it."
     return (

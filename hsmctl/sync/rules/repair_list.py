@@ -111,7 +111,7 @@ def finish_repair(repair: Repair, situation: Situation, began: datetime, now: da
         result = "a new HSM has taken its place"
     else:
         check = situation.last_check
-        if not (check and check.passed and check.key_count and check.at >= began):
+        if not (check and check.passed and check.has_checked_keys and check.at >= began):
             return None
         is_released = repair.rows[_HOLD].is_done and situation.hold is None
         last_steps = {_VERIFY: repair.rows[_ADD].is_done, _RELEASE: is_released, _REMOVE: is_removed, _CHECK: True}

@@ -102,7 +102,13 @@ def _gap(says: str) -> CoverageFinding:
 
 def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageReport:
     """The report with a finding about keys that were not listed, unless it fails anyway."""
-    gap = listing_gap(report.evidence.key_scope, required)
+    evidence = report.evidence
+    if evidence.are_counts_enough:
+        return report
+    scope = evidence.key_scope
+    if scope is None and any(not other.accepted for other in evidence.unlisted):
+        scope = KeyScope.of(0, (), evidence.unlisted, None)
+    gap = listing_gap(scope, required)
     if gap is None or settled_exit(report) is not ExitCode.OK:
         return report
     return replace(report, findings=(gap, *report.findings), verdict=SyncVerdict.INCOMPLETE)

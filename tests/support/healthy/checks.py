@@ -60,7 +60,8 @@ _GOOD_WORDS = ("healthy", "parked", "changing")
 
 def checks_of(shape: Shape) -> list[str]:
     """Return the checks that can be asked of a shape; a question about a client host needs one."""
-    return [check for check in CHECKS if shape.hosts or check not in _ABOUT_A_HOST]
+    checks = [check for check in CHECKS if shape.hosts or check not in _ABOUT_A_HOST]
+    return [check for check in checks if shape.has_own_user or check != "key lint"]
 
 
 def run_check(world: ShapedWorld, check: str) -> Ran:

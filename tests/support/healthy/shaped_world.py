@@ -76,8 +76,10 @@ class ShapedWorld(World):
         self._key_number = 0
         self._group = ""
         """The security group of the cluster that was added last."""
-        self._settings = ['default_context = "prod"', "[context.prod]", f'region = "{REGION}"', f'user = "{USER}"']
-        self._set_password("password", PASSWORD)
+        self._settings = ['default_context = "prod"', "[context.prod]", f'region = "{REGION}"']
+        if shape.has_own_user:
+            self._settings.append(f'user = "{USER}"')
+            self._set_password("password", PASSWORD)
         self._hosts: list[str] = []
 
         self._add_main_cluster()
@@ -203,6 +205,8 @@ class ShapedWorld(World):
 
     def _add_users_and_keys(self) -> None:
         shape = self.shape
+        if not shape.has_own_user:
+            self.contents.each(lambda users: users.pop(USER))
         if shape.has_keys:
             self._add_key(aes("db-kek"))
             self._add_key(aes("session-kek"))

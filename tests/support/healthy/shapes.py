@@ -19,6 +19,8 @@ class Shape:
     is_restored: bool = False
     name: str = "orders"
     has_key_store: bool = False
+    has_own_user: bool = True
+    """Whether the cluster has a crypto user that the context logs in as."""
     has_other_team: bool = False
     has_idle_user: bool = False
     has_mfa_user: bool = False
@@ -43,6 +45,8 @@ class Shape:
         hsm_count = sum(self.hsms_by_zone)
         if self.has_key_store and (self.parked_by or self.has_one_subnet or hsm_count == 1):
             return False
+        if self.second_password and not self.has_own_user:
+            return False
         if self.has_joining_hsm and hsm_count == 28:
             return False
         if self.parked_by and self.is_busy:
@@ -65,6 +69,7 @@ CHANGES = {
     "from-2021": {"age": timedelta(days=2000)},
     "terraform": {"name": ""},
     "key-store": {"has_key_store": True},
+    "only-key-store": {"has_key_store": True, "has_own_user": False, "has_keys": False},
     "team-without-password": {"has_other_team": True},
     "user-without-keys": {"has_idle_user": True},
     "user-with-mfa": {"has_mfa_user": True},

@@ -374,6 +374,18 @@ class ClusterEvidence:
         return KeyScope.of(listed_keys, self.as_users, self.unlisted, count.beside(listed_keys))
 
     @property
+    def needs_no_login(self) -> bool:
+        """Whether nobody listed keys because those of every crypto user may be counted, as those of KMS are."""
+        if self.keys is not None or EvidenceLevel.LOGIN in self.failures:
+            return False
+        return bool(self.unlisted) and all(other.accepted for other in self.unlisted)
+
+    @property
+    def are_counts_enough(self) -> bool:
+        """Whether no login is needed, and AWS has key counts that can be compared instead."""
+        return self.needs_no_login and len(self.counts.get(KEY_METRIC, {})) >= min(2, len(self.active))
+
+    @property
     def known_keys(self) -> tuple[ReportedKey, ...]:
         """Return the keys that were listed, and those that have kept a listing from being made."""
         return (*(self.keys or ()), *self.unavailable_keys)

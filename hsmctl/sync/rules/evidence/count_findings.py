@@ -103,8 +103,9 @@ def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: Eviden
     steps: tuple[NextStep, ...] = ()
     if listing is None:
         effect = "A key or user is probably not on every HSM; removing an HSM can destroy its last copy."
-        check = Command("sync check", cluster=evidence.cluster_id)
-        steps = (NextStep(StepAction.CHECK, "Run a sync check", "It shows which key or user differs.", check),)
+        if not evidence.needs_no_login:
+            check = Command("sync check", cluster=evidence.cluster_id)
+            steps = (NextStep(StepAction.CHECK, "Run a sync check", "It shows which key or user differs.", check),)
     else:
         effect = "The listed keys do not explain this: the metrics lag, or keys of other crypto users differ."
         effect += " To list those, store the passwords of their owners."

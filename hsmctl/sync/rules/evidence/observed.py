@@ -10,6 +10,7 @@ from hsmctl.cluster.rules.client_addresses import address_problems
 from hsmctl.cluster.rules.client_ownership import STRANDED
 from hsmctl.host.rules.user import FULL, Trouble
 from hsmctl.state.rules.observation import (
+    COUNTED_KEYS,
     UNATTRIBUTED_KEYS,
     UNEXPLAINED_VERDICT,
     Finding,
@@ -36,6 +37,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.stored_findings import to_details
+from hsmctl.sync.rules.key_scope import UnlistedReason
 from hsmctl.sync.rules.sightings import key_sightings, seen_key, with_problem_ids
 from hsmctl.token.rules.key import ObjectClass
 
@@ -79,13 +81,17 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
     levels = {EvidenceLevel.CONTROL, *evidence.failures}
     if evidence.users is not None:
         levels.add(EvidenceLevel.HOST)
-    if evidence.keys is not None:
+    if evidence.keys is not None or evidence.needs_no_login:
         levels.add(EvidenceLevel.LOGIN)
     if evidence.asked_wrong_host:
         levels = {EvidenceLevel.CONTROL}
     subjects = {Subject(Topic.CHECK, level) for level in levels}
     if EvidenceLevel.HOST in levels:
         subjects.add(UNEXPLAINED_VERDICT)
+    unlisted_users = evidence.key_scope.open_users if evidence.key_scope else ()
+    if evidence.are_counts_enough and evidence.reaches_all:
+        subjects.add(COUNTED_KEYS)
+        unlisted_users = evidence.unlisted_owners
     gaps = [
         stored_finding(finding, Subject(Topic.CHECK, finding.source))
         for finding in report.problems
@@ -100,7 +106,7 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
         findings=(*observation.findings, *gaps[:MOST_DETAILED]),
         verdict=report.verdict,
         says=report.summary,
-        unlisted_users=evidence.key_scope.open_users if evidence.key_scope else (),
+        unlisted_users=unlisted_users,
     )
 
 
@@ -123,6 +129,10 @@ def subjects_seen(report: CoverageReport) -> set[Subject]:
     if evidence.enforcement:
         subjects.add(Subject(Topic.ENFORCEMENT))
     subjects.update(Subject(Topic.LOGIN, user.lower()) for user in evidence.as_users)
+    # No later login could clear a refusal of the password that KMS manages.
+    subjects.update(
+        Subject(Topic.LOGIN, other.user) for other in evidence.unlisted if other.reason is UnlistedReason.KMS
+    )
     if evidence.keys is not None and (evidence.total or 0) <= len(evidence.keys):
         subjects.update(map(keys_of, evidence.as_users))
         if EvidenceLevel.LOGIN not in evidence.failures:

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, gaps, missed
 from hsmctl.cluster.rules.count_gaps import FRESH, odd_ones
-from hsmctl.host.rules.user import HsmUser, Role, Trouble
+from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, Trouble
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     Certainty,
@@ -183,7 +183,14 @@ def _repairs(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep]:
     name = user.name
     troubles = set(user.troubles)
     repair = Command("user repair", name, cluster=cluster_id)
-    if Trouble.ROLE in troubles:
+    if name == KMS_USER and troubles <= {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE, Trouble.COVERAGE}:
+        command = Command(
+            "kms store repair", cluster=cluster_id, options={"--new-password": True, "--allow-outage": Blank("REASON")}
+        )
+        says = "Its keys cannot be used until it is connected again."
+        yield NextStep(StepAction.REPAIR, "Repair the key store", says, command)
+        yield NextStep(StepAction.REPAIR, "Repair the user", "Only if the cluster has no key store.", repair)
+    elif Trouble.ROLE in troubles:
         roles = [Role.CRYPTO_USER]
         if name not in (*evidence.failed_logins, *map(str.lower, evidence.as_users)):  # the context's own have keys
             roles.append(Role.ADMIN)
