@@ -159,7 +159,7 @@ class AdminPlans(Service):
             warnings=warnings,
         )
 
-    def _opened(self, step: Step) -> AbstractContextManager[CliConsole]:
+    def _open_console(self, step: Step) -> AbstractContextManager[CliConsole]:
         """Open cloudhsm-cli on the client host of a step."""
         access = AdminAccess.of(step.inputs)
         return self.connection.console.open(access.cluster_id, access.host)

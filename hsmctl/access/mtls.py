@@ -355,7 +355,7 @@ class MutualTls(AdminPlans):
         return {}
 
     def _deregistered(self, step: Step, _: StepResults) -> StepResults | None:
-        with self._opened(step) as console:
+        with self._open_console(step) as console:
             references = [anchor.reference for anchor in console.anchors()]
         if ReferenceInputs.of(step.inputs).reference in references:
             return None
@@ -379,7 +379,7 @@ class MutualTls(AdminPlans):
 
     def _anchor(self, step: Step) -> Anchor | None:
         pem = self._certificate(step).strip()
-        with self._opened(step) as console:
+        with self._open_console(step) as console:
             return next((anchor for anchor in console.anchors() if anchor.certificate.strip() == pem), None)
 
 

@@ -182,7 +182,7 @@ class Quorums(AdminPlans):
     def _is_set(self, step: Step, _: StepResults) -> StepResults | None:
         """The value, if it is already set."""
         inputs = QuorumValueInputs.of(step.inputs)
-        with self._opened(step) as console:
+        with self._open_console(step) as console:
             values, _tokens = console.quorum()
         if values.get(inputs.service) == approvals(inputs.value):
             return inputs.results

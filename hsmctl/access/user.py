@@ -450,7 +450,7 @@ class UserAccounts(AdminPlans):
     def _user(self, step: Step) -> HsmUser | None:
         """Return the user as it is now; None if it does not exist."""
         name = UserInputs.of(step.inputs).name
-        with self._opened(step) as console:
+        with self._open_console(step) as console:
             return next((user for user in console.users() if user.name == name), None)
 
     def _with_password_place(self, step: Step, sink: str, cluster: Cluster) -> Step:

@@ -41,7 +41,7 @@ class Drift(Service):
         if not self.context.managed_by:
             self.account.ahead(("calls", "CreateCluster"), partial(self._calls, "CreateCluster"))
 
-    def warned(self, plan: Plan) -> Plan:
+    def add_drift_warnings(self, plan: Plan) -> Plan:
         """The plan with warnings of drift, or with one that the managing tool is unknown."""
         if not changes_cluster(plan) and not any(step.action in (*_OF_KEYS, *_OF_STORES) for step in plan.steps):
             return plan

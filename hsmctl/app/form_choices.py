@@ -58,7 +58,7 @@ def choice_words(field: Field, value: str) -> tuple[str, str]:
     return (value, "")
 
 
-def narrowed(
+def narrow_choices(
     form: Form, values: FieldValues, cluster: Cluster | None, *, lab: bool, token_kinds: Sequence[KeyKind] = ()
 ) -> Form:
     """Return the form with only the choices that these values and this cluster allow; None stands for any token.

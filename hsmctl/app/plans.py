@@ -129,7 +129,7 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
     from hsmctl.integration.rules.deletion_warnings import with_service_warnings
     from hsmctl.status.timeline import Timelines
 
-    plan = connection.use(Timelines).warned(connection.use(Drift).warned(plan))
+    plan = connection.use(Timelines).add_activity_warnings(connection.use(Drift).add_drift_warnings(plan))
     return with_service_warnings(plan, connection.journal.records)
 
 

@@ -6,7 +6,7 @@ states are kept as text, so that a newer version of the service never breaks a l
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from ipaddress import ip_address
@@ -169,6 +169,11 @@ class Cluster:
         return tuple(hsm for hsm in self.hsms if hsm.state is HsmState.ACTIVE)
 
     @property
+    def active_zones(self) -> list[str]:
+        """Return the AZs that have an ACTIVE HSM, sorted."""
+        return sorted({hsm.zone for hsm in self.active_hsms})
+
+    @property
     def member_count(self) -> int:
         """Count the ACTIVE and DEGRADED HSMs. A client that counts fewer does not tell which it is missing."""
         return len(self.active_hsms) + sum(hsm.is_degraded_member for hsm in self.hsms)
@@ -241,6 +246,11 @@ def check_may_initialize(cluster: Cluster) -> None:
             "AWS creates it when the first HSM is ACTIVE",
             Command("hsm list", cluster=cluster.cluster_id),
         )
+
+
+def existing_clusters(clusters: Iterable[Cluster]) -> list[Cluster]:
+    """Leave out the deleted clusters, which AWS still lists for a while."""
+    return [cluster for cluster in clusters if cluster.state is not ClusterState.DELETED]
 
 
 def is_id(text: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from hsmctl.aws.account import Account
-from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster import Cluster, ClusterState, existing_clusters
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import ID_PREFIX
 from hsmctl.base.settings.hints import ClusterSection
@@ -45,7 +45,7 @@ def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> 
     """A warning for each section that applies to none of these clusters; None if they were not listed."""
     if clusters is None:
         return ()
-    existing = [cluster for cluster in clusters if cluster.state is not ClusterState.DELETED]
+    existing = existing_clusters(clusters)
     names = some([cluster.name or cluster.cluster_id for cluster in existing]) or "none"
     warnings = []
     for key in context.cluster:

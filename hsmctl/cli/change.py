@@ -27,7 +27,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan, confirmation_reason, confirms
 from hsmctl.change.rules.plan_rows import plan_rows
-from hsmctl.change.rules.plan_summary import is_summarized, summarized
+from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
 from hsmctl.cli.change_view import (
     CHANGE,
     CompletedChange,
@@ -153,7 +153,7 @@ def run_change(
     if options.dry_run:
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(plan_view(plan, session.out.runnable), plan_document(plan), region=plan.region, code=code)
-    shown = plan if session.out.format is Format.WIDE else summarized(plan)
+    shown = plan if session.out.format is Format.WIDE else summarize_plan(plan)
     for line in plan_lines(session.out.runnable(folded_document(shown)), session.cluster_names()):
         session.out.say(clipped(line))
     from hsmctl.change.operations import check_preconditions

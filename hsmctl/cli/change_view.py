@@ -13,7 +13,7 @@ from hsmctl.base.text_format import clipped, lasting
 from hsmctl.change.rules.event import OperationFinished
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_rows import plan_rows
-from hsmctl.change.rules.plan_summary import is_summarized, summarized
+from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
 from hsmctl.cli.view import Page, View
 
 _FOR_LATER_STEPS = ("known_backups",)
@@ -206,7 +206,7 @@ def plan_view(plan: Plan, runnable: Callable[[PlanShown], PlanShown]) -> View[Pl
         if page.wide:
             yield from _dry_run_lines(document, page)
             return
-        yield from _dry_run_lines(runnable(folded_document(summarized(plan))), page)
+        yield from _dry_run_lines(runnable(folded_document(summarize_plan(plan))), page)
         if is_summarized(plan):
             yield "To list every key, add -o wide"
 

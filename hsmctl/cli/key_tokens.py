@@ -45,7 +45,7 @@ def use_only_host(session: Session, host: str, replicas: Sequence[Replica], user
         )
     entry_names = {entry.name for entry in connection.context.tokens if entry.is_on(host)}
     usable = tuple(replica for replica in replicas if replica.name in entry_names or replica.is_cli_only)
-    cluster_ids = {replica.cluster_id or replica.expected_cluster for replica in usable or replicas} - {""}
+    cluster_ids = {replica.known_cluster_id for replica in usable or replicas} - {""}
     connection.named_hosts.update(dict.fromkeys(cluster_ids, host))
     if usable:
         return usable

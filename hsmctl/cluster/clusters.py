@@ -112,7 +112,7 @@ class Clusters(Service):
         if backup is not None:
             _check_restorable(backup, wanted)
         subnets = self.use(AwsClusterPlacement).subnets(wanted.subnets)
-        unlisted_zones = self.use(HsmZones).unlisted(subnet.zone for subnet in subnets)
+        unlisted_zones = self.use(HsmZones).unlisted_zones(subnet.zone for subnet in subnets)
         preconditions = (
             *subnet_checks(wanted.subnets, subnets, wanted.network_type),
             zones_check(subnets, unlisted_zones).waived_by(waivers.get(SafetyCheck.ZONES, "")),

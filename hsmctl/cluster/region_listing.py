@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster import Cluster, existing_clusters
 from hsmctl.aws.control_plane import ControlPlane
 from hsmctl.base.clock import Clock
 from hsmctl.base.evidence import Outcome
@@ -79,4 +79,4 @@ def region_sources(
 
 def _existing(plane: ControlPlane, ids: Sequence[str]) -> Sequence[Cluster]:
     """The clusters of a region that are not deleted."""
-    return [cluster for cluster in plane.clusters(ids) if cluster.state is not ClusterState.DELETED]
+    return existing_clusters(plane.clusters(ids))

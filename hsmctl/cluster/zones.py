@@ -25,14 +25,16 @@ class HsmZones(Service):
         """Start to read AWS's list of zones."""
         self.account.ahead(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
 
-    def unlisted(self, zones: Iterable[str]) -> list[str]:
+    def unlisted_zones(self, zones: Iterable[str]) -> list[str]:
         """Return the zones for which AWS does not list CloudHSM; none if it gives no list."""
         listed_zones = self.account.once(_LISTED_ZONES, self.use(AwsClusterPlacement).hsm_zones)
         return sorted(set(zones) - listed_zones) if listed_zones else []
 
     def doubts(self, cluster: Cluster) -> ZoneDoubts:
         """Return the zones of an existing or planned cluster that will probably get no HSM."""
-        return zone_doubts(cluster, self.unlisted(cluster.subnets), self.connection.operations.all(), self.clock.now())
+        return zone_doubts(
+            cluster, self.unlisted_zones(cluster.subnets), self.connection.operations.all(), self.clock.now()
+        )
 
     def check_refusal(self, error: HsmctlError, before: Cluster, zone: str) -> None:
         """Close the operation if the zone may be why CreateHsm was refused, because resuming asks for it again.

@@ -159,14 +159,14 @@ class LibraryCheck:
         return self._note_passed(replica, installation, cluster)
 
     def _recently_passed(self, replica: Replica) -> LibrarySetup | None:
-        valid_until, setup = self._passed.get((replica.address, _cluster_id(replica)), (0.0, None))
+        valid_until, setup = self._passed.get((replica.address, replica.known_cluster_id), (0.0, None))
         if setup is None or valid_until < self._clock.monotonic():
             return None
         return replace(setup, replica=replica)
 
     def _note_passed(self, replica: Replica, installation: _Installation, cluster: Cluster | None) -> LibrarySetup:
         setup = _setup(replica, installation, cluster)
-        self._passed[replica.address, _cluster_id(replica)] = (self._clock.monotonic() + _VALID_SECONDS, setup)
+        self._passed[replica.address, replica.known_cluster_id] = (self._clock.monotonic() + _VALID_SECONDS, setup)
         return setup
 
     def _read(self, replica: Replica, deadline: float) -> _Installation:
@@ -186,16 +186,16 @@ class LibraryCheck:
             if run.status:
                 return _Installation(host, bool(installed), None, complaint, "", cli_configuration)
             configuration = parse_configuration(f"the library's configuration on {host}", text)
-            entry = configuration.of(_cluster_id(replica))
+            entry = configuration.of(replica.known_cluster_id)
             if entry is None or entry.ca_file != f"{folder}/customerCA.crt":
-                trusted_ca = read_trusted_ca(HostFiles(machine, self._clock), configuration, _cluster_id(replica))
+                trusted_ca = read_trusted_ca(HostFiles(machine, self._clock), configuration, replica.known_cluster_id)
         return _Installation(host, bool(installed), configuration, "", trusted_ca, cli_configuration, text)
 
     def _check_configuration(
         self, replica: Replica, installation: _Installation, configuration: ClientConfiguration, deadline: float
     ) -> Cluster | None:
         """Check which cluster the library is configured for, and return it if AWS has described it."""
-        cluster_id = _cluster_id(replica)
+        cluster_id = replica.known_cluster_id
         has_entry = any(entry.name == replica.name for entry in self._context.tokens)
         library = f"token {replica.name}" if has_entry else installation.host
         what = f"cannot read {cluster_id} through {library}"
@@ -230,7 +230,7 @@ class LibraryCheck:
 def _setup(replica: Replica, installation: _Installation, cluster: Cluster | None) -> LibrarySetup:
     """Return what a configuration that has passed means for the token. Another library may not read it."""
     configuration = installation.configuration
-    entry = configuration.of(_cluster_id(replica)) if configuration else None
+    entry = configuration.of(replica.known_cluster_id) if configuration else None
     if configuration is None or entry is None or not is_cloudhsm_library(_host_and_module(replica)[1].path):
         return LibrarySetup(replica=replica)
     private_configuration = ""
@@ -244,10 +244,6 @@ def _setup(replica: Replica, installation: _Installation, cluster: Cluster | Non
         checks_availability=entry.availability_check,
         hsms=cluster.member_count if cluster else None,
     )
-
-
-def _cluster_id(replica: Replica) -> str:
-    return replica.cluster_id or replica.expected_cluster
 
 
 def _host_and_module(replica: Replica) -> tuple[str, ModuleAddress]:

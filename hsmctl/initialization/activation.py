@@ -127,7 +127,7 @@ class Activations(Service):
             if not self.context.conveniences.joins_groups and self.use(Admissions).peers_of(cluster, name):
                 return Command("client add", name, cluster=cluster.cluster_id)
             state = self.connection.clients.look(name)
-            trusts_cluster = all(pem and hosts.issued(pem, cluster) for pem in state.ca_files.values())
+            trusts_cluster = all(pem and hosts.is_cluster_ca(pem, cluster) for pem in state.ca_files.values())
             if not has_addresses(state, cluster) or not trusts_cluster:
                 knows_ca = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
                 if knows_ca or self.connection.context_of(cluster).customer_ca:

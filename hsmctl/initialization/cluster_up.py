@@ -9,7 +9,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from hsmctl.access.user import UserAccounts
-from hsmctl.aws.cluster import Certificates, Cluster, ClusterState, HsmState, called, is_id
+from hsmctl.aws.cluster import Certificates, Cluster, HsmState, called, existing_clusters, is_id
 from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
@@ -121,7 +121,7 @@ class ClusterUp(Service):
         Raises:
             Conflict: several clusters have the name, or none has the id.
         """
-        clusters = [cluster for cluster in self.account.described() if cluster.state is not ClusterState.DELETED]
+        clusters = existing_clusters(self.account.described())
         if is_id(name) or any(cluster.name == name for cluster in clusters):
             return called(name, clusters)
         return None
@@ -387,7 +387,7 @@ class ClusterUp(Service):
             *(pem for host in (hosts.main, *hosts.others) for pem in host.state.ca_files.values()),
         )
         for pem in candidates:
-            if pem and self.use(UpHosts).issued(pem, cluster):
+            if pem and self.use(UpHosts).is_cluster_ca(pem, cluster):
                 return pem
         why = "neither the context nor a client host has the certificate of the CA that signed it"
         raise Conflict(f"the CA of {cluster.cluster_id or request.name} is unknown", why, "--trust-anchor FILE")

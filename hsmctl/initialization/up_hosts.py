@@ -161,7 +161,7 @@ class UpHosts(Service):
 
     def judged(self, state: ClientState, cluster: Cluster) -> UpHost:
         """Return what a host's configuration means for the cluster."""
-        trusts_cluster = all(self.issued(pem, cluster) for pem in state.ca_files.values())
+        trusts_cluster = all(self.is_cluster_ca(pem, cluster) for pem in state.ca_files.values())
         is_configured = has_addresses(state, cluster) and trusts_cluster and not needs_signature(cluster)
         use = other_use(state, cluster)
         if use.addresses:
@@ -171,7 +171,7 @@ class UpHosts(Service):
                 use = OtherUse()
         return UpHost(state=state, use=use, is_configured=is_configured)
 
-    def issued(self, pem: str, cluster: Cluster) -> bool:
+    def is_cluster_ca(self, pem: str, cluster: Cluster) -> bool:
         """Return whether this is the certificate of the cluster's CA; any is, if the cluster has none yet."""
         with suppress(Conflict):
             return bool(self.use(CustomerCas).ends(pem, cluster))
@@ -185,7 +185,7 @@ class UpHosts(Service):
             for key, table in self.context.cluster.items():
                 if host.name in (table.clients or ()):
                     return f"the context gives it to {key}"
-        has_other_ca = any(pem and not self.issued(pem, cluster) for pem in host.state.ca_files.values())
+        has_other_ca = any(pem and not self.is_cluster_ca(pem, cluster) for pem in host.state.ca_files.values())
         return sign_of_use(host.state, cluster, has_other_ca=has_other_ca)
 
     def _own_operations(self) -> list[Operation]:

@@ -105,7 +105,7 @@ class UpSteps(Service):
     def _check_restored_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "comparing the CA with the cluster's certificate"
         cluster = self._cluster(results)
-        if not self.use(UpHosts).issued(ClientInputs.of(step.inputs).pem or "", cluster):
+        if not self.use(UpHosts).is_cluster_ca(ClientInputs.of(step.inputs).pem or "", cluster):
             why = "it did not issue the certificate of the restored cluster; no HSM was created"
             fix = "run the same command again with the CA of the original cluster: --trust-anchor FILE"
             raise OperationFailed(f"the CA is not that of {cluster.cluster_id}", why, fix)

@@ -98,7 +98,7 @@ class KeyCertificates(Service):
 
         return self.connection.token_opener.change(replicas, seconds, work)
 
-    def issued(
+    def issue_for_csr(
         self,
         replicas: Sequence[Replica],
         name: KeyName,
@@ -242,7 +242,9 @@ class KeyCertificates(Service):
 
         return self.connection.token_opener.look(replicas, seconds, look)
 
-    def held(self, replicas: Sequence[Replica], *, seconds: float) -> tuple[str, tuple[StoredCertificate, ...]]:
+    def list_certificates(
+        self, replicas: Sequence[Replica], *, seconds: float
+    ) -> tuple[str, tuple[StoredCertificate, ...]]:
         """Return the replica that answered, and its certificates."""
 
         def look(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:

@@ -31,7 +31,6 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import ClusterAttributes
 from hsmctl.key.cluster_keys import ClusterKeys
-from hsmctl.key.key_problems import cluster_of
 from hsmctl.key.labels import KeyLabels
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
@@ -488,7 +487,7 @@ class KeyChange(Service):
                 return False
             return finding.key.label == text(key.identity.label)
 
-        if cluster_id := cluster_of(replica):
+        if cluster_id := replica.known_cluster_id:
             remember_deletion(self.connection.history, cluster_id, self.clock.now(), is_deleted)
         return {}
 

@@ -16,7 +16,6 @@ from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import SeenKey, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem, unclosed
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
-from hsmctl.token.rules.replica import Replica
 
 
 class KeyProblems(Service):
@@ -77,11 +76,6 @@ class KeyProblems(Service):
         dismiss = Command("sync dismiss", label, cluster=cluster_id, options={"--reason": Blank("TEXT")})
         fix = "choose another label; only if no HSM has that key any more: " + dismiss
         return kept_label(label, self._sentence(problem), fix)
-
-
-def cluster_of(replica: Replica) -> str:
-    """Return the cluster whose sync checks are about the keys of this token; empty if there is none."""
-    return replica.cluster_id or replica.expected_cluster
 
 
 def _is_missing(problem: OpenProblem) -> bool:

@@ -206,7 +206,7 @@ class Keys(Service):
             self.journal.append(kind, {"label": spec.label, "error": str(error) or "interrupted"})
             raise
 
-    def seen(self, keys: tuple[Key, ...], replicas: Sequence[Replica], *, seconds: float) -> CreatedKeys:
+    def wait_for_replicas(self, keys: tuple[Key, ...], replicas: Sequence[Replica], *, seconds: float) -> CreatedKeys:
         """Wait until every replica lists the new objects with the same fingerprints, or the time is up.
 
         The objects must be listed as the first replica shows them.

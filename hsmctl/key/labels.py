@@ -20,7 +20,7 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.key_problems import KeyProblems, cluster_of
+from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.labels import labels_of_uneven_keys
 from hsmctl.sync.background_session import BackgroundSession
@@ -55,7 +55,7 @@ class KeyLabels(Service):
         Raises:
             HsmctlError: The host has cloudhsm-cli and it gave no answer, or earlier checks cannot be read.
         """
-        cluster_id = cluster_of(replica)
+        cluster_id = replica.known_cluster_id
         if kept := self.use(KeyProblems).kept_labels(cluster_id, new):
             return kept
         keys = [identity for identity in new if identity.label and identity.object_class in HALVES]

@@ -86,7 +86,7 @@ class ReplicationCheck(Service):
         others = [replica for replica in as_crypto_user(of_cluster, first.user) if replica != first]
         yield f"checking {', '.join(replica.name for replica in (first, *others))}"
         keys = _find_keys(inputs.identities, service.list([first], seconds=_SECONDS).inventory.keys, first)
-        created = service.seen(keys, (first, *others), seconds=_SECONDS)
+        created = service.wait_for_replicas(keys, (first, *others), seconds=_SECONDS)
         if created.missing_on:
             what = f"not every HSM of {cluster_id} lists the copied keys"
             present_on = ", ".join(created.seen_on) or "none"

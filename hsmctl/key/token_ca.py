@@ -53,7 +53,9 @@ class TokenAuthority:
             Unreachable: The token did not answer.
         """
         anchor = self.certificate()
-        return self.certificates.issued((self.replica,), self.key, csr, anchor, before=self._note, seconds=_SECONDS)
+        return self.certificates.issue_for_csr(
+            (self.replica,), self.key, csr, anchor, before=self._note, seconds=_SECONDS
+        )
 
     def _note(self, key: Key) -> None:
         self.journal.append("ca-sign", {"token": self.replica.name, "key": uri_of(key.identity)})

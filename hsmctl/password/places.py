@@ -5,7 +5,7 @@ Every step that replaces a password, and every hint that names a place for one, 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import combinations
@@ -19,7 +19,14 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import ID_PREFIX, every_variant, for_cluster
 from hsmctl.base.settings.entries import ClusterEntry
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, USER, ClusterSection, config_set, password_key, set_token
+from hsmctl.base.settings.hints import (
+    PASSWORD_SOURCE,
+    USER,
+    ClusterSection,
+    config_set_in,
+    password_key,
+    set_token,
+)
 from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.settings.typed import typed_source
 from hsmctl.base.text_format import some
@@ -129,20 +136,22 @@ class PasswordPlaces(Service):
         values: dict[str, str] = {}
         for user in users:
             values |= self.settings(cluster_id, section, user, PASSWORD_SOURCE)
-        return _command(section, values)
+        return config_set_in(section, values)
 
     def missing_login_hint(self, cluster_id: str) -> str:
         """Return what to do if a cluster has no crypto user whose password can be read without a prompt."""
         if user := self.connection.context_of(cluster_id).user:
             return "say where the crypto user's password is stored: " + self.missing_place_command(cluster_id, user)
-        return "add a crypto user to the context: " + _command(self.section(cluster_id), _ANY_LOGIN)
+        return "add a crypto user to the context: " + config_set_in(self.section(cluster_id), _ANY_LOGIN)
 
     def mfa_hint(self, cluster_id: str, user: str) -> str:
         """Return what lets the checks of a cluster pass beside a crypto user with MFA, whose keys they cannot list."""
         section = self.section(cluster_id)
         if user == self.connection.context_of(cluster_id).user.lower():
-            return "name a crypto user without MFA: " + _command(section, _ANY_LOGIN)
-        return "compare its keys by count: " + _command(section, self.count_only_settings(cluster_id, section, user))
+            return "name a crypto user without MFA: " + config_set_in(section, _ANY_LOGIN)
+        return "compare its keys by count: " + config_set_in(
+            section, self.count_only_settings(cluster_id, section, user)
+        )
 
     def count_only_settings(self, cluster_id: str, section: ClusterSection | None, user: str) -> dict[str, str]:
         """Return the values for a section or the context after which no check needs the keys of a further user."""
@@ -320,10 +329,6 @@ def sources_by_user(user: str, table: Context | ClusterEntry) -> dict[str, Sourc
     if user and table.password:
         return {**table.passwords, user.lower(): table.password}
     return dict(table.passwords)
-
-
-def _command(section: ClusterSection | None, values: Mapping[str, str]) -> Command:
-    return section.command(values) if section else config_set(values)
 
 
 def _users(context: Context) -> set[str]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
-from hsmctl.aws.cluster import Backup, Cluster, ClusterState
+from hsmctl.aws.cluster import Backup, Cluster, existing_clusters
 from hsmctl.base.fanout import within
 from hsmctl.connection import Connection
 from hsmctl.status.rules.status import ClusterStatus
@@ -60,7 +60,7 @@ class BatchReader:
         if now >= self._account_until:
             self.account = account.caller().account
             self._account_until = now + SLOW_SECONDS
-        clusters = [cluster for cluster in account.described(ids) if cluster.state is not ClusterState.DELETED]
+        clusters = existing_clusters(account.described(ids))
         if context_ids := self._connection.context.clusters:
             return [cluster for cluster in clusters if cluster.cluster_id in context_ids]
         return clusters

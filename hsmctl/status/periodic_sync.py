@@ -35,7 +35,7 @@ class PeriodicSyncChecks(Service):
         """Check the clusters that are due, until a monotonic time; yields why a check could not run."""
         try:
             deadline = min(until, self.clock.monotonic() + _LISTING_SECONDS)
-            clusters = within(lambda: self._due(every, only), "CloudHSM", clock=self.clock, deadline=deadline)
+            clusters = within(lambda: self._due_clusters(every, only), "CloudHSM", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
             yield f"no sync check: {error}"
             return
@@ -48,7 +48,7 @@ class PeriodicSyncChecks(Service):
             except HsmctlError as error:
                 yield f"no sync check of {cluster.cluster_id}: {error}"
 
-    def _due(self, every: timedelta, only: Collection[str] | None) -> list[Cluster]:
+    def _due_clusters(self, every: timedelta, only: Collection[str] | None) -> list[Cluster]:
         """Return the clusters whose HSMs can differ and were not checked lately, the longest unchecked first."""
         if only is not None and not only:
             return []

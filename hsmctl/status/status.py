@@ -11,7 +11,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, NamedTuple
 
-from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, is_id
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState, called, existing_clusters, is_id
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, ShellContext
@@ -218,7 +218,7 @@ class StatusChecks(Service):
         cluster_ids = tuple(names or self.context.clusters)
         clusters = self._read_clusters(cluster_ids)
         if not names:
-            clusters = [cluster for cluster in clusters if cluster.state is not ClusterState.DELETED]
+            clusters = existing_clusters(clusters)
         missing_ids = set(cluster_ids) - {cluster.cluster_id for cluster in clusters}
         if missing_ids:
             region = self.plane.region

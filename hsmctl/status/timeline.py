@@ -102,10 +102,10 @@ class Timelines(Service):
         return timeline(cluster_id, since, until, events, sources)
 
     def read_ahead(self) -> None:
-        """Start the read of CloudTrail that `warned` needs, which is the same for every cluster of the region."""
+        """Start to read the recent changes that `add_activity_warnings` needs."""
         self.account.ahead(_RECENT_EVENTS, self._recent_events)
 
-    def warned(self, plan: Plan) -> Plan:
+    def add_activity_warnings(self, plan: Plan) -> Plan:
         """Add warnings to a plan: who else changed its cluster recently, or that this is unknown.
 
         CloudTrail is minutes late, so this stops nothing; it informs the person who confirms the plan.

@@ -246,7 +246,7 @@ class SyncChecks(Service):
             failure = Observation(at=self.clock.now(), scope=Scope(), details=details, is_private=True)
             self._remember(cluster.cluster_id, memory, failure)
             raise
-        vanished = self.use(EvidenceChecks).vanished(cluster, memory.followed_by(report.observation), deadline)
+        vanished = self.use(EvidenceChecks).find_vanished(cluster, memory.followed_by(report.observation), deadline)
         result = replace(comparison_result(report, vanished), each_hsm_of=cluster)
         self._remember_comparison(result, memory)
         return result

@@ -189,7 +189,7 @@ class EvidenceChecks(Service):
             position=memory.position + timedelta.resolution,
         )
         if is_sync_check:
-            if vanished := self.vanished(cluster, (*memory.observations, observation), deadline):
+            if vanished := self.find_vanished(cluster, (*memory.observations, observation), deadline):
                 report = judge(report.evidence, vanished)
                 report = replace(report, findings=with_earlier_looks(report.findings, problems, cluster, now))
             observation = as_sync_check(observation, report)
@@ -215,7 +215,7 @@ class EvidenceChecks(Service):
                     sightings[problem.finding.problem_id] = sighting
         return replace(observation, sightings=sightings)
 
-    def vanished(
+    def find_vanished(
         self, cluster: Cluster, observations: Sequence[Observation], deadline: float | None
     ) -> list[CoverageFinding]:
         """Return the reported keys and users that are gone without a deletion, with the backups that may have them."""

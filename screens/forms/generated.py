@@ -8,7 +8,7 @@ from hsmctl.screens.forms.dependent_fields import fitted
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.state.command import ArgumentKind
 
-from hsmctl.app.form_choices import narrowed
+from hsmctl.app.form_choices import narrow_choices
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, first
 from hsmctl.base.marks import Mark
 
@@ -20,7 +20,7 @@ def generated(situation: Situation) -> Layout:
     context = situation.connection.context
 
     def layout(values: FieldValues) -> Form:
-        fitting = narrowed(situation.form, values, situation.cluster, lab=context.conveniences.hsms_are_tokens)
+        fitting = narrow_choices(situation.form, values, situation.cluster, lab=context.conveniences.hsms_are_tokens)
         asked = [fitted(situation, field, values) for field in fitting.fields if field.name not in situation.filled]
         fields = [_with_label_remark(situation, field, values) for field in sorted(asked, key=_required_first)]
         return replace(fitting, fields=tuple(fields))

@@ -10,7 +10,7 @@ from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.key_fields import chosen_key, file_stem, listed_labels, new_label, output_file, with_the_rest
 from hsmctl.screens.state.file_lookups import FILES
 
-from hsmctl.app.form_choices import narrowed
+from hsmctl.app.form_choices import narrow_choices
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
@@ -53,7 +53,7 @@ def generate_key(situation: Situation) -> Layout:
         about = "Creates a key for one purpose, and checks that every HSM has it."
 
     def layout(values: FieldValues) -> Form:
-        form = narrowed(situation.form, values, situation.cluster, lab=lab, token_kinds=token_kinds)
+        form = narrow_choices(situation.form, values, situation.cluster, lab=lab, token_kinds=token_kinds)
         kind = first(values, "kind") or form["kind"].default
         purpose = first(values, "purpose")
         if purpose not in form["purpose"].choices:
@@ -100,7 +100,7 @@ def derive_secret(situation: Situation) -> Layout:
     lab = situation.connection.context.conveniences.hsms_are_tokens
 
     def layout(values: FieldValues) -> Form:
-        form = narrowed(situation.form, values, situation.cluster, lab=lab)
+        form = narrow_choices(situation.form, values, situation.cluster, lab=lab)
         is_for_file = is_ecdh or first(values, "result") == "file"
         out = output_file(situation, values, file_stem(key), ".secret")
         fields = with_the_rest(
@@ -133,7 +133,7 @@ def import_key(situation: Situation) -> Layout:
             file,
             new_label(form["label"], Path(name).stem, taken, values),
             _kind_field(situation, is_raw=is_raw),
-            replace(narrowed(form, values, situation.cluster, lab=False)["purpose"], rare=True),
+            replace(narrow_choices(form, values, situation.cluster, lab=False)["purpose"], rare=True),
             replace(form["extractable"], hidden=contents in ([Content.PUBLIC], [Content.CERTIFICATE])),
             replace(form["encoding"], hidden=bool(contents)),
             replace(form["kid"], hidden=contents is not None and Content.JSON not in contents),

@@ -360,7 +360,7 @@ class DataScreen(Screen[None]):
         return ()
 
     @on(Table.Moved)
-    def _moved(self) -> None:
+    def _show_selected_detail(self) -> None:
         if self._detailed_row != self.table.current_identity:
             self._detailed_row = self.table.current_identity
             self.detail.top = 0

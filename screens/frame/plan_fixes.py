@@ -12,7 +12,7 @@ from hsmctl.screens.state.plan_offer import PlanFix
 
 from hsmctl.base.command import Command, commands_in, parts_of
 from hsmctl.change.rules.plan import Plan
-from hsmctl.change.rules.plan_summary import summarized
+from hsmctl.change.rules.plan_summary import summarize_plan
 from hsmctl.key.rules.change_steps import DISABLE_INSTEAD, KeyAction, key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 def plan_fixes(plans: Iterable[Plan], screen: DataScreen) -> dict[str, PlanFix]:
     """Return the fixes that can run while the plan stays open, by their text. It may import the command tree."""
-    hints = {check.fix: plan for plan in plans for check in summarized(plan).unmet}
+    hints = {check.fix: plan for plan in plans for check in summarize_plan(plan).unmet}
     return {hint: fix for hint, plan in hints.items() if (fix := _fix(fix_command(hint, plan), screen))}
 
 

@@ -149,7 +149,7 @@ class ClusterProgress:
             Stage.INITIALIZE: sent and cluster.state is not ClusterState.INITIALIZE_IN_PROGRESS,
             Stage.ACTIVATE: active,
             Stage.USERS: active,
-            Stage.MORE_HSMS: active and len({hsm.zone for hsm in cluster.active_hsms}) > 1,
+            Stage.MORE_HSMS: active and len(cluster.active_zones) > 1,
         }
         if stored.unverified:
             verified = Mark.ATTENTION

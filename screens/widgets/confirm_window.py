@@ -45,7 +45,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
-from hsmctl.change.rules.plan_summary import summarized
+from hsmctl.change.rules.plan_summary import summarize_plan
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.base_app import BaseApp
@@ -224,7 +224,7 @@ class ConfirmWindow(Window[Plan | None]):
         """
         plan = self._plan
         if not self._done:  # a resumed plan keeps its steps, which say what is done
-            plan = summarized(plan)
+            plan = summarize_plan(plan)
         plan = self._wording.plan(plan)
         final_steps = [row for row in numbered_rows(plan) if plan_text.is_final(row, self._done)]
         with self._frame:
@@ -597,7 +597,7 @@ def _verb_of(title: str) -> str:
 
 
 def _failed_checks(plan: Plan) -> Sequence[Precondition]:
-    return [check for check in plan_text.checks_of(summarized(plan)) if not check.holds]
+    return [check for check in plan_text.checks_of(summarize_plan(plan)) if not check.holds]
 
 
 def _part(lines: Callable[[int], Iterable[Spans]], classes: str = "") -> Detail:

@@ -18,7 +18,7 @@ from hsmctl.status.rules.timeline import CloudTrailEvent
 def warnings(world: World, managed_by: str = "") -> str:
     connection = world.hsmctl(replace(lab_context(), managed_by=managed_by))
     plan = connection.use(Hsms).plan_replace(connection.account.only(None), HSMS[0], {}, keep_ip=False)
-    return "\n".join(connection.use(Drift).warned(plan).warnings)
+    return "\n".join(connection.use(Drift).add_drift_warnings(plan).warnings)
 
 
 def tagged(**tags: str) -> World:
@@ -68,4 +68,4 @@ def test_changes_of_settings_warn_too() -> None:
     connection = tagged(ManagedBy="terraform").hsmctl()
     cluster, clusters = connection.account.only(None), connection.use(Clusters)
     for plan in (clusters.plan_tag(cluster, {"a": "b"}), clusters.plan_retention(cluster, 120)):
-        assert "terraform plan" in connection.use(Drift).warned(plan).warnings[-1]
+        assert "terraform plan" in connection.use(Drift).add_drift_warnings(plan).warnings[-1]

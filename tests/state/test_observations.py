@@ -89,7 +89,9 @@ def test_only_a_look_that_could_see_a_key_closes_its_problem_for_everybody(offic
 
 def test_a_check_of_counts_hides_no_incomplete_check_and_puts_off_no_key_check(office):
     def due():
-        return office.hsmctl(TEAM, folder=office.folder / "cron").use(PeriodicSyncChecks)._due(5 * MINUTE, None)
+        return (
+            office.hsmctl(TEAM, folder=office.folder / "cron").use(PeriodicSyncChecks)._due_clusters(5 * MINUTE, None)
+        )
 
     office.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
     office.check("cron", KEY)

@@ -118,13 +118,13 @@ def test_a_plan_warns_about_recent_changes_by_others() -> None:
         event("DeleteHsm", CLUSTER, minutes=-60),
         event("CreateHsm", CLUSTER, minutes=5, who=OURS),
     ]
-    assert connection.use(Timelines).warned(plan).warnings == (
+    assert connection.use(Timelines).add_activity_warnings(plan).warnings == (
         f"{ALICE} called DeleteHsm 6 min ago (from CloudTrail, which can lag 15 min)",
     )
     world.trail.error = Denied("cloudtrail:LookupEvents denied")
-    (said,) = connection.use(Timelines).warned(plan).warnings
+    (said,) = connection.use(Timelines).add_activity_warnings(plan).warnings
     assert said == "could not check whether someone else is changing this cluster: cloudtrail:LookupEvents denied"
-    assert connection.use(Timelines).warned(replace(plan, cluster_id=None)).warnings == ()
+    assert connection.use(Timelines).add_activity_warnings(replace(plan, cluster_id=None)).warnings == ()
 
 
 def test_a_warning_uses_the_events_that_were_read_ahead() -> None:
@@ -134,11 +134,11 @@ def test_a_warning_uses_the_events_that_were_read_ahead() -> None:
     world.trail.events = [event("DeleteHsm", CLUSTER, minutes=4)]
     connection.account.keep_answers()
     connection.use(Timelines).read_ahead()
-    warnings = connection.use(Timelines).warned(plan).warnings
+    warnings = connection.use(Timelines).add_activity_warnings(plan).warnings
     world.trail.events = []
-    assert connection.use(Timelines).warned(plan).warnings == warnings != ()
+    assert connection.use(Timelines).add_activity_warnings(plan).warnings == warnings != ()
     connection.account.forget_answers()
-    assert connection.use(Timelines).warned(plan).warnings == ()
+    assert connection.use(Timelines).add_activity_warnings(plan).warnings == ()
 
 
 def test_events_of_the_service_are_shown_and_are_no_alarm() -> None:

@@ -10,8 +10,8 @@ from itertools import chain, count
 
 from hsmctl.app.setup.dialog import ALL, Question
 from hsmctl.app.setup.draft import Conversation, title
-from hsmctl.app.setup.regions import existing_clusters, search_regions
-from hsmctl.aws.cluster import called
+from hsmctl.app.setup.regions import search_regions
+from hsmctl.aws.cluster import called, existing_clusters
 from hsmctl.base.aws_profiles import AwsProfile, described_profiles
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError

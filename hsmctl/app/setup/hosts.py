@@ -20,7 +20,7 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, explained
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import atomic_writer
-from hsmctl.base.settings.hints import FILE, HOST, INSTANCE, NAME, config_set, set_client, settings_of
+from hsmctl.base.settings.hints import FILE, HOST, INSTANCE, NAME, config_set_in, set_client, settings_of
 from hsmctl.base.text_format import counted, some
 from hsmctl.cluster.io.cluster_ca import CustomerCas, certificates_only, fingerprint, issuing_ca
 from hsmctl.host.io.ssh_aliases import SshAliases, overlooked_config
@@ -374,7 +374,7 @@ class HostSetup:
 
     def _set_ca_command(self, cluster: Cluster) -> Command:
         section = self._draft.section(cluster)
-        return section.command({"customer_ca": FILE}) if section else config_set({"customer_ca": FILE})
+        return config_set_in(section, {"customer_ca": FILE})
 
     def _again(self, options: dict[str, str]) -> Command:
         return Command("config setup", cluster=None, options={} if self._conversation.dialog.can_ask else options)

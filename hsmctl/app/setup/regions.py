@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster import Cluster, existing_clusters
 from hsmctl.aws.errors import NOT_ENABLED, UNKNOWN_CREDENTIALS, IamDenial
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
@@ -62,11 +62,6 @@ def search_regions(connection: Connection) -> RegionSearch:
     if not clusters:
         raise min(errors.values(), key=lambda error: (isinstance(error, Unreachable), _may_be_disabled(error)))
     return RegionSearch(clusters={region: listed for region, listed in clusters.items() if listed}, errors=errors)
-
-
-def existing_clusters(clusters: Iterable[Cluster]) -> list[Cluster]:
-    """Leave out the deleted clusters, which AWS lists for a while."""
-    return [cluster for cluster in clusters if cluster.state is not ClusterState.DELETED]
 
 
 def _may_be_disabled(error: HsmctlError) -> bool:

@@ -52,6 +52,11 @@ def config_set(settings: Mapping[str, str], *, add: bool = False, like: str = ""
     return Command("config set", *words, cluster=None, options={"--add": add, "--like": like, "--context": context})
 
 
+def config_set_in(section: ClusterSection | None, values: Mapping[str, str], *, add: bool = False) -> Command:
+    """Return the command that makes these settings in a cluster's section, or without one in the context."""
+    return section.command(values, add=add) if section else config_set(values, add=add)
+
+
 def config_unset(*keys: str, context: str = "") -> Command:
     """Return the command that removes these settings."""
     return Command("config unset", *keys, cluster=None, options={"--context": context})

@@ -18,7 +18,7 @@ def is_summarized(plan: Plan) -> bool:
     return sum(bool(step.group) for step in plan.steps) > _MOST_LISTED
 
 
-def summarized(plan: Plan) -> Plan:
+def summarize_plan(plan: Plan) -> Plan:
     """Return the plan to show; it must not be run. A short plan is returned unchanged."""
     if not is_summarized(plan):
         return plan

@@ -33,12 +33,12 @@ class IntendedSize:
 
     def is_met_by(self, cluster: Cluster) -> bool:
         """Return whether the cluster has enough ACTIVE HSMs in enough AZs."""
-        return len(cluster.active_hsms) >= self.hsms and len(active_zones(cluster)) >= self.zones
+        return len(cluster.active_hsms) >= self.hsms and len(cluster.active_zones) >= self.zones
 
     def lowered_settings(self, cluster: Cluster) -> dict[str, str]:
         """Return the settings which state that a smaller cluster is meant to be as it is."""
         hsm_count = len(cluster.active_hsms)
-        zone_count = len(active_zones(cluster))
+        zone_count = len(cluster.active_zones)
         settings = {}
         size = self
         if hsm_count < self.hsms:
@@ -47,8 +47,3 @@ class IntendedSize:
         if 0 < zone_count < size.zones:
             settings["min_azs"] = str(zone_count)
         return settings
-
-
-def active_zones(cluster: Cluster) -> list[str]:
-    """Return the AZs that have an ACTIVE HSM, sorted."""
-    return sorted({hsm.zone for hsm in cluster.active_hsms})

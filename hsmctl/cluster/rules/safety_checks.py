@@ -158,7 +158,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
 
 def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
     """Check that the remaining HSMs are in two zones, unless the cluster was already in one zone only."""
-    zones_before = len({hsm.zone for hsm in cluster.active_hsms})
+    zones_before = len(cluster.active_zones)
     zones_after = sum(1 for count in leaving.left(cluster).values() if count)
     what = f"the cluster will span {counted(zones_after, 'AZ')}"
     if zones_after and zones_before > 1:

@@ -59,7 +59,7 @@ class HeldKey(AgentKey):
         """Return the key as the agent lists it, by which it also signs."""
         return self.blob
 
-    def certified(self, certificate: bytes) -> HeldKey:
+    def with_certificate(self, certificate: bytes) -> HeldKey:
         """Return the same key with a certificate from a file."""
         other = HeldKey(self.agent, self.blob, self.comment)
         other.public_blob = PublicBlob(type_of(certificate), certificate)  # type: ignore[assignment]
@@ -84,7 +84,7 @@ class UserAgent(AgentSSH):
         except (OSError, paramiko.SSHException):  # a missing agent is not an error, as for OpenSSH
             connection.close()
 
-    def held(self) -> list[HeldKey]:
+    def held_keys(self) -> list[HeldKey]:
         """Return the keys, certificates first."""
         keys = [HeldKey(self, key.blob, key.comment) for key in self.get_keys()]
         return sorted(keys, key=lambda key: not key.is_certificate)
@@ -170,7 +170,7 @@ class _Offers:
         OpenSSH offers the agent's other keys before the files. hsmctl limits the attempts, so it tries the files first.
         A certificate comes before its plain key.
         """
-        agent_keys = agent.held()
+        agent_keys = agent.held_keys()
         configured_keys: set[bytes] = set()
         for file in self.settings.identity_files:
             public_key = _public_key_of(file)
@@ -204,7 +204,7 @@ class _Offers:
                 self._note_expired(key.blob)
             else:
                 certificates = [blob for blob in self._certificates(file) if plain_key(blob) == key.plain]
-                yield from (key.certified(blob) for blob in certificates if blob not in agent_blobs)
+                yield from (key.with_certificate(blob) for blob in certificates if blob not in agent_blobs)
             yield key
 
     def _from_file(self, file: Path) -> Iterator[paramiko.PKey]:

@@ -222,7 +222,7 @@ def _show(
         cluster_id=cluster_id,
         state=cluster.state,
         hsms=len(cluster.active_hsms),
-        zones=len({hsm.zone for hsm in cluster.active_hsms}),
+        zones=len(cluster.active_zones),
         operation_id=operation_id,
         sync_check=step_results.get("sync_check"),
         csr_file=step_results.get("csr_file"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
-from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster import Cluster, ClusterState, existing_clusters
 from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, ConfiguredCluster
@@ -87,7 +87,7 @@ def sign_of_use(state: ClientState, cluster: Cluster, *, has_other_ca: bool) -> 
 def other_clusters(cluster: Cluster, clusters: Iterable[Cluster]) -> list[Cluster]:
     """The clusters besides this one that are not deleted."""
     others = (other for other in clusters if other.cluster_id != cluster.cluster_id)
-    return [other for other in others if other.state is not ClusterState.DELETED]
+    return existing_clusters(others)
 
 
 def last_owners(operations: Sequence[Operation], region: str) -> dict[str, str]:

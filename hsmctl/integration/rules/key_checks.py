@@ -39,7 +39,7 @@ def cluster_finding(cluster: Cluster, size: IntendedSize) -> Finding:
     """Judge whether services can rely on the cluster."""
     if cluster.state is not ClusterState.ACTIVE:
         return warn("cluster", f"{cluster.cluster_id} is {cluster.state}", Command("status", cluster=SAME_CLUSTER))
-    zones = len({hsm.zone for hsm in cluster.active_hsms})
+    zones = len(cluster.active_zones)
     says = f"{counted(len(cluster.active_hsms), 'ACTIVE HSM')} in {counted(zones, 'Availability Zone')}"
     if not zones or (zones == 1 and not size.is_met_by(cluster)):
         return warn("cluster", f"{says}: one failure stops the service", Command("hsm add", cluster=SAME_CLUSTER))

@@ -239,7 +239,9 @@ def export_certificate(session: Session, choice: TokenChoice, key: str, encoding
 @with_token_options
 def list_certificates(session: Session, choice: TokenChoice) -> int:
     """List the certificates in a cluster or token."""
-    replica, stored = session.connection.use(KeyCertificates).held(choice.single_token(), seconds=choice.seconds)
+    replica, stored = session.connection.use(KeyCertificates).list_certificates(
+        choice.single_token(), seconds=choice.seconds
+    )
     rows = tuple(
         TokenCertificateRow(
             label=text(certificate.key.identity.label),

@@ -174,7 +174,9 @@ def _derive_key(
     new_key: Key = session.connection.use(KeyDerive).key(
         choice.single_token(name.uri), name, mechanism, new.kind, 8 * _whole_bytes(bits), wanted, seconds=choice.seconds
     )
-    created = session.connection.use(Keys).seen((new_key,), choice.whole_cluster(name.uri), seconds=choice.seconds)
+    created = session.connection.use(Keys).wait_for_replicas(
+        (new_key,), choice.whole_cluster(name.uri), seconds=choice.seconds
+    )
     document = KeyDerived(
         key=key,
         algorithm=f"hkdf {mechanism.hash}",

@@ -301,7 +301,7 @@ def show_imported(
 ) -> int:
     """Check that every HSM of the cluster lists an imported key, and show the key."""
     replicas = choice.whole_cluster()
-    created = session.connection.use(Keys).seen((key,), replicas, seconds=choice.seconds)
+    created = session.connection.use(Keys).wait_for_replicas((key,), replicas, seconds=choice.seconds)
     row = key_row(key, fingerprint=created.fingerprint(key))
     document = ImportedKey(
         key=row,

@@ -31,7 +31,7 @@ from hsmctl.key.commands.key_table import (
     key_table,
 )
 from hsmctl.key.commands.token_options import TokenChoice, client_option, with_token_options
-from hsmctl.key.key_problems import KeyProblems, cluster_of
+from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_of
@@ -255,7 +255,7 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
     except Conflict as error:
         replicas = choice.replicas(typed.uri)
         if replicas and (problems := _problems(session, replicas[0], typed.uri.label or b"", typed.reference)):
-            check = Command("sync check", cluster=cluster_of(replicas[0]))
+            check = Command("sync check", cluster=replicas[0].known_cluster_id)
             raise Conflict(str(error), "; ".join(problems), "do not create it again; see " + check) from error
         raise
     problems = _problems(session, replica, matched.identity.label) or document.problems
@@ -263,7 +263,7 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
 
 
 def _problems(session: Session, replica: Replica, label: bytes, reference: str = "") -> tuple[str, ...]:
-    return _recall_or_warn(session, lambda problems: problems.sentences(cluster_of(replica), label, reference))
+    return _recall_or_warn(session, lambda problems: problems.sentences(replica.known_cluster_id, label, reference))
 
 
 def _recall_or_warn(session: Session, read: Callable[[KeyProblems], tuple[str, ...]]) -> tuple[str, ...]:
@@ -443,7 +443,7 @@ def _ask_cli(choice: TokenChoice, listed: _Listed) -> _Listed:
 
 def _missing_key_warnings(session: Session, listed: _Listed) -> tuple[str, ...]:
     """Warn of keys that a check found missing: a library lists only one HSM, which may lack them."""
-    cluster_id = cluster_of(listed.replica)
+    cluster_id = listed.replica.known_cluster_id
     users = listed.scope.listed_by if listed.scope else (listed.inventory.user,)
     labels = _recall_or_warn(session, lambda problems: problems.left_out(cluster_id, users, listed.inventory.keys))
     if not labels:

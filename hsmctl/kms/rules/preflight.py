@@ -93,7 +93,7 @@ def cluster_requirements(facts: StoreFacts, zones: int) -> tuple[Precondition, .
 
 def hsms_in_zones(cluster: Cluster, zones: int) -> Precondition:
     """Whether this many zones have an ACTIVE HSM: two to create a key store or a key, one for everything else."""
-    found = len({hsm.zone for hsm in cluster.active_hsms})
+    found = len(cluster.active_zones)
     what = "the cluster has an ACTIVE HSM" if zones == 1 else "the cluster has ACTIVE HSMs in two AZs"
     wrong = "" if found >= zones else f"it has {counted(len(cluster.active_hsms), 'HSM')} in {counted(found, 'AZ')}"
     return _requirement(

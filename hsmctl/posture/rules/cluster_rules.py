@@ -17,7 +17,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.hints import add_waiver
 from hsmctl.base.settings.repairs import customer_ca_hint
-from hsmctl.cluster.rules.intended_size import REDUNDANT, active_zones
+from hsmctl.cluster.rules.intended_size import REDUNDANT
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
@@ -196,7 +196,7 @@ def customer_ca(cluster: Cluster, facts: ClusterFacts) -> Iterator[Observation]:
 def zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
     """Check that the HSMs span enough AZs (AV-02), also for a single HSM, whose AZ `status` does not judge."""
     cluster = facts.cluster
-    used_zones = active_zones(cluster)
+    used_zones = cluster.active_zones
     if len(used_zones) == 1 and facts.size.zones < REDUNDANT:
         yield not_applicable("the cluster is meant to be in one AZ")
         return

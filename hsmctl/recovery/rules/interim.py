@@ -13,9 +13,8 @@ from datetime import datetime
 from enum import Enum, auto
 
 from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, gaps
-from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.recovery.rules.manifest import USER, BackupDifference, Manifest, ManifestEntry, Mismatch, differences
-from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, CREATES, TOMBSTONE, handle_of
+from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, CREATES, DESTROY_SESSION_KEY, TOMBSTONE, handle_of
 from hsmctl.sync.rules.sightings import CLOCKS_APART
 
 _SHARE = "CN_SHARE_OBJECT"
@@ -65,7 +64,7 @@ class Interim:
         self._backup_at = backup_at
         self._events = self._events_by_subject(entries)
         self._keys = {key.reference: key for key in manifest.keys}
-        self._known_handles = {_handle(entry.reference) for entry in (*manifest.keys, *restored)}
+        self._known_handles = {handle_of(entry.reference) for entry in (*manifest.keys, *restored)}
         self._unchanged = _equal_in((*manifest.users, *manifest.keys), evidence.today)
         self._restored_as_today = _equal_in(evidence.today, restored)
         self.log_doubt = evidence.log_failure or _log_gap(evidence.logs, manifest.taken_at, backup_at)
@@ -95,7 +94,7 @@ class Interim:
     def blame_count(self, lacking: int) -> Blame:
         """Return why the backup has this many fewer of the keys that were only counted. A count is some minutes old."""
         handles = self._handles_with(self._key_opcodes) - self._known_handles
-        short_lived = self._handles_with(CREATES) & self._handles_with({TOMBSTONE, "CN_DESTROY_OBJECT"})
+        short_lived = self._handles_with(CREATES) & self._handles_with({TOMBSTONE, DESTROY_SESSION_KEY})
         blames = [self._blame_by_time(self._events_of(handle, self._key_opcodes)) for handle in handles - short_lived]
         if blames.count(Blame.CHANGE) >= lacking:
             return Blame.CHANGE
@@ -132,7 +131,7 @@ class Interim:
             opcodes |= {"CN_MODIFY_OBJECT", _SHARE}
         elif owner and owner not in self._manifest.listed_by:  # it is listed only while it is shared
             opcodes.add(_SHARE)
-        return self._events_of(_handle(difference.reference), opcodes) + self._events_of(owner, self._user_opcodes)
+        return self._events_of(handle_of(difference.reference), opcodes) + self._events_of(owner, self._user_opcodes)
 
     def _blame_by_time(self, events: Sequence[AuditEntry]) -> Blame:
         """Judge by time: a change between manifest and backup explains a difference, and one close to them may."""
@@ -145,10 +144,6 @@ class Interim:
         if is_between:
             return Blame.CHANGE
         return Blame.UNKNOWN if is_close else Blame.BACKUP
-
-
-def _handle(reference: str) -> int:
-    return handle_of(ReportedKey(reference=reference))
 
 
 def _identity(entry: ManifestEntry | BackupDifference) -> tuple[str, str]:

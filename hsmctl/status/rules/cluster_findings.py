@@ -11,7 +11,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.evidence import value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import counted, duration
-from hsmctl.cluster.rules.intended_size import IntendedSize, active_zones
+from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.offline_ca import continuation
 from hsmctl.cluster.rules.parking import Parking
 from hsmctl.cluster.rules.safety_checks import existing_hsms
@@ -192,7 +192,7 @@ def _of_inactive_hsm(cluster: Cluster, hsm: Hsm) -> Problem:
 
 def of_zones(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
     """Judge whether the HSMs are in enough AZs. An unintended single HSM is left to `of_hsms`."""
-    zones = active_zones(cluster)
+    zones = cluster.active_zones
     lacks_second_hsm = len(cluster.active_hsms) == 1 and size.hsms > 1
     if not cluster.state.in_service or not zones or lacks_second_hsm:
         return

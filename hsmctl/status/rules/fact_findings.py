@@ -81,7 +81,7 @@ def of_key_stores(cluster: Cluster, stores: Sequence[KeyStore]) -> Iterator[Prob
         yield Problem(topic=StatusTopic.KMS, severity=StatusSeverity.OK, cause=Cause.NOT_USED, brief="none", says=says)
         return
     yield from map(_of_key_store, linked)
-    zones = {hsm.zone for hsm in cluster.active_hsms}
+    zones = cluster.active_zones
     if len(zones) < 2:
         yield Problem(
             topic=StatusTopic.KMS,

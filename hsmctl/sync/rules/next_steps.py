@@ -16,7 +16,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.text_format import brief, counted, printable
 from hsmctl.cluster.rules.count_gaps import SETTLED
-from hsmctl.cluster.rules.intended_size import IntendedSize, active_zones
+from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
@@ -291,7 +291,7 @@ def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
     """Return the step towards this size. It removes no HSM, however many an AZ has."""
     cluster = situation.cluster
     options: dict[str, OptionValue] = {"--update-clients": situation.has_client_hosts}
-    used_zones = active_zones(cluster)
+    used_zones = cluster.active_zones
     if len(cluster.active_hsms) < max(size.hsms, 1):
         command = Command("hsm add", cluster=cluster.cluster_id, options=options)
         return NextStep(StepAction.REPLACE, "Add an HSM", "It is billed by the hour.", command, due=True)

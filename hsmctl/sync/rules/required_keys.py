@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.fix import Fix
-from hsmctl.base.settings.hints import ClusterSection, config_set
+from hsmctl.base.settings.hints import ClusterSection, config_set_in
 from hsmctl.base.text_format import user_names
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -70,7 +70,7 @@ def why_unaccepted(users: Sequence[str]) -> str:
 def accept_command(users: Sequence[str], section: ClusterSection | None) -> Command:
     """Return the command that accepts a comparison by count for these users, and leaves other clusters as they are."""
     values = {"count_only_users": ",".join(users)}
-    return section.command(values, add=True) if section else config_set(values, add=True)
+    return config_set_in(section, values, add=True)
 
 
 def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> CoverageFinding | None:

@@ -133,7 +133,7 @@ def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]
     """Whether an HSM deleted it or its owner."""
     finding = problem.finding
     last_seen = problem.found_in.at
-    handle = handle_of(ReportedKey(reference=finding.key.reference)) if finding.key else 0
+    handle = handle_of(finding.key.reference) if finding.key else 0
     reuses = [
         entry.at
         for log in logs.values()

@@ -60,7 +60,7 @@ def only_slot(replica: Replica, slots: Sequence[SlotInfo]) -> SlotInfo:
         return slots[0]
     why = f"configured for this cluster alone, the library should have one slot, but it has: {_slots_text(slots)}"
     fix = "use a client host whose library has only this cluster, or run there: configure-pkcs11 remove-cluster"
-    raise Unreachable(f"cannot tell which slot is that of {_cluster_id(replica)}", why, fix)
+    raise Unreachable(f"cannot tell which slot is that of {replica.known_cluster_id}", why, fix)
 
 
 def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Sequence[SlotInfo]) -> None:
@@ -72,7 +72,7 @@ def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Seque
     Raises:
         Unreachable: the entry is wrong.
     """
-    what = f"cannot read {_cluster_id(replica)} through token {replica.name}"
+    what = f"cannot read {replica.known_cluster_id} through token {replica.name}"
     fix = "let hsmctl find the slot: " + config_unset(f"tokens.{replica.name}.slot")
     if not replica.cluster_id:
         fix = "if the entry is for another cluster, say so: " + set_token_cluster(replica.name)
@@ -81,10 +81,6 @@ def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Seque
     alike = [slot for slot in slots if (slot.label, slot.serial) == (own.label, own.serial)]
     if alike and all(slot.slot_id != slot_id for slot in alike):
         raise Unreachable(what, f"slot {slot_id} is another cluster's; this one has {_slots_text(alike)}", fix)
-
-
-def _cluster_id(replica: Replica) -> str:
-    return replica.cluster_id or replica.expected_cluster
 
 
 def _slots_text(slots: Sequence[SlotInfo]) -> str:

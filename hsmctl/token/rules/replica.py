@@ -50,6 +50,11 @@ class Replica:
         return cls(name=cluster_id, address=IMPLIED_ADDRESS, cluster_id=cluster_id)
 
     @property
+    def known_cluster_id(self) -> str:
+        """Return the cluster that it belongs to, or is expected to; empty if there is none."""
+        return self.cluster_id or self.expected_cluster
+
+    @property
     def is_implied(self) -> bool:
         """Return whether it is the token that a cluster has without an entry."""
         return self.address == IMPLIED_ADDRESS

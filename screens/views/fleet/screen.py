@@ -159,7 +159,7 @@ class FleetScreen(OverallScreen):
         self._below.display = bool(fleet.clusters)
         self.list_panel.set_class(bool(fleet.clusters), "fitted")
         self._explain_problem()
-        self.call_after_refresh(self._moved)
+        self.call_after_refresh(self._show_selected_detail)
 
     def _show_answers(self, fleet: FleetState) -> None:
         from hsmctl.screens.state.cluster_verdict import STOPPED
@@ -249,7 +249,7 @@ class FleetScreen(OverallScreen):
         if isinstance(event.widget, Table) and self._on_problems != (event.widget is self._problems_panel.table):
             self._on_problems = not self._on_problems
             self._explain_problem()
-            self._moved()
+            self._show_selected_detail()
 
     def _detail(self, room: Size) -> Iterable[Spans]:
         """Describe the HSMs and the facts of the selected cluster, or where the selected token is."""

@@ -363,7 +363,7 @@ class InitializationScreen(BaseScreen):
         self._exposure.draw(lambda room: exposure_lines(progress, room.width))
         self.verdict.draw(lambda room: verdict_lines(*self._verdict(), room.width))
         self.steps.redraw()
-        self._moved()
+        self._show_selected_detail()
         self.update_header()
 
     def _verdict(self) -> tuple[Mark, str, str]:

@@ -12,7 +12,7 @@ from hsmctl.host.rules.reported import ReportedKey
 CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
 INSERT = "CN_INSERT_MASKED_OBJECT_USER"
 TOMBSTONE = "CN_TOMBSTONE_OBJECT"
-_DESTROY_SESSION_KEY = "CN_DESTROY_OBJECT"
+DESTROY_SESSION_KEY = "CN_DESTROY_OBJECT"
 CLOCK_DIFFERENCE = timedelta(minutes=1)
 """How far the clock of an HSM can be from that of this machine."""
 
@@ -46,7 +46,7 @@ def logged_keys(
     events_by_handle = _events(logs)
     logged = {}
     for key in keys:
-        events = events_by_handle.get(handle_of(key), ())
+        events = events_by_handle.get(handle_of(key.reference), ())
         if earliest := made_after.get(key.reference):
             events = [(hsm_id, entry) for hsm_id, entry in events if entry.at >= earliest - CLOCK_DIFFERENCE]
         logged[key.reference] = _replay_events(events)
@@ -65,15 +65,15 @@ def has_unlisted_key(logs: Mapping[str, Sequence[AuditEntry]], keys: Sequence[Re
     for _, entry in sorted(entries, key=_in_time_order):
         if entry.opcode in CREATES and entry.at <= before:
             handles.update(entry.handles)
-        elif entry.opcode in (TOMBSTONE, _DESTROY_SESSION_KEY):
+        elif entry.opcode in (TOMBSTONE, DESTROY_SESSION_KEY):
             handles.difference_update(entry.handles)
-    return bool(handles.difference(map(handle_of, keys)))
+    return bool(handles.difference(handle_of(key.reference) for key in keys))
 
 
-def handle_of(key: ReportedKey) -> int:
+def handle_of(reference: str) -> int:
     """Return the number by which audit logs name a key; 0 if its reference is not one."""
     try:
-        return int(key.reference, 16)
+        return int(reference, 16)
     except ValueError:
         return 0
 

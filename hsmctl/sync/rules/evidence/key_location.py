@@ -181,7 +181,7 @@ class KeyLocator:
 
     def _other_keys_changed(self, since: datetime) -> bool:
         """Whether the logs have recent entries about keys that are not missing."""
-        missing_handles = set(map(handle_of, self._evidence.missing_keys))
+        missing_handles = {handle_of(key.reference) for key in self._evidence.missing_keys}
         return any(
             entry.at >= since and missing_handles.isdisjoint(entry.handles)
             for log in self._evidence.logs.values()
