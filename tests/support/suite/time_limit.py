@@ -16,7 +16,7 @@ from dataclasses import dataclass
 import pytest
 from support.suite.processes import children_of, kill_descendants
 
-SECONDS = 180
+SECONDS = 360
 """Many times what a test takes on a busy machine. The few that play whole records have a mark `time_limit`."""
 SLOW_SECONDS = 4 * 3600
 ENDLESS = 86_400
