@@ -99,6 +99,6 @@ class PeriodicSyncChecks(Service):
         return listing.needs_no_login
 
     def _stored_users(self, cluster: Cluster) -> list[str]:
-        """The crypto users that the cluster's settings name, if their passwords are stored."""
+        """Return the crypto users that the cluster's settings name, if their passwords are stored."""
         users = self.connection.named_crypto_users(cluster.cluster_id)
         return [user for user in users if is_stored(self.connection.checking_source(cluster.cluster_id, user))]

@@ -28,7 +28,7 @@ def _is_only_counted(status: ClusterStatus) -> bool:
 
 
 def keys_listed_at(status: ClusterStatus) -> datetime | None:
-    """Since when the keys of every crypto user have been listed; None if those of one never were."""
+    """Return since when the keys of every crypto user have been listed; None if those of one never were."""
     if status.facts is None:
         return None
     memory = value_or(status.facts.memory, Memory())
@@ -39,7 +39,7 @@ def keys_listed_at(status: ClusterStatus) -> datetime | None:
 
 
 def _unlisted_users(status: ClusterStatus) -> list[str]:
-    """The crypto users that the last check of keys left out, although their keys must be listed."""
+    """Return the crypto users that the last check of keys left out, although their keys must be listed."""
     if status.facts is None:
         return []
     check = value_or(status.facts.memory, Memory()).last_sufficient_check()
@@ -56,7 +56,7 @@ def key_check_age(status: ClusterStatus) -> timedelta | None:
 
 
 def differences(status: ClusterStatus) -> list[Problem]:
-    """The keys, users and policies that are known to differ."""
+    """Return the keys, users and policies that are known to differ."""
     return [
         problem
         for problem in status.problems
@@ -65,7 +65,7 @@ def differences(status: ClusterStatus) -> list[Problem]:
 
 
 def is_unchecked(problem: Problem) -> bool:
-    """Whether it says that keys or users could not be checked."""
+    """Return whether it says that keys or users could not be checked."""
     return problem.topic in _TOPICS and problem.severity is StatusSeverity.UNKNOWN
 
 

@@ -33,7 +33,7 @@ class ClusterKeyListing:
 
     @property
     def scope(self) -> KeyScope:
-        """What the listing covers."""
+        """Return what the listing covers."""
         listed_keys = sum(key.token for key in self.keys)
         return KeyScope.of(listed_keys, self.listed_by, self.unlisted, self.count.beside(listed_keys))
 

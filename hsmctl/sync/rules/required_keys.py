@@ -45,7 +45,7 @@ class RequiredUsers:
 
     @classmethod
     def of(cls, checked_users: Collection[str], count_only_users: Collection[str]) -> RequiredUsers:
-        """The user of KMS is accepted without a setting."""
+        """Build the requirement from the settings. The user of KMS is accepted without a setting."""
         named = frozenset(user.lower() for user in checked_users if user)
         return cls(named, frozenset({KMS_USER, *map(str.lower, count_only_users)}) - named)
 
@@ -62,7 +62,7 @@ def unaccepted(users: Collection[str], accepted: Collection[str]) -> list[str]:
 
 
 def why_unaccepted(users: Sequence[str]) -> str:
-    """The failure for these users, which names them and the setting."""
+    """Return the failure for these users, which names them and the setting."""
     whom = "that user" if len(users) == 1 else "them"
     return f"The keys of {user_names(users)} were not listed, and the setting count_only_users does not name {whom}"
 
@@ -101,7 +101,7 @@ def _gap(says: str) -> CoverageFinding:
 
 
 def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageReport:
-    """The report with a finding about keys that were not listed, unless it fails anyway."""
+    """Return the report with a finding about keys that were not listed, unless it fails anyway."""
     evidence = report.evidence
     if evidence.are_counts_enough:
         return report
@@ -125,7 +125,7 @@ def offer_counting(report: CoverageReport, section: ClusterSection) -> CoverageR
 
 
 def settled_exit(report: CoverageReport) -> ExitCode:
-    """The exit code without regard to keys that are being copied, and to counts that cannot be compared yet."""
+    """Return the exit code without regard to keys that are being copied, and to counts that cannot be compared yet."""
     only_needs_time = all(problem.cause == COPYING or problem.kind is EvidenceKind.COUNT for problem in report.problems)
     if report.verdict is SyncVerdict.INCOMPLETE and only_needs_time:
         return ExitCode.OK
@@ -133,7 +133,7 @@ def settled_exit(report: CoverageReport) -> ExitCode:
 
 
 def comparison_exit(report: Report) -> ExitCode:
-    """The exit code of a comparison, without regard to keys that are being copied and to HSMs that are joining."""
+    """Return the exit code of a comparison, ignoring keys that are being copied and HSMs that are joining."""
     if report.exit_code is not ExitCode.PARTIAL:
         return report.exit_code
     has_failed_reading = any(not reading.replica.absent for reading in report.unreadable)

@@ -135,14 +135,14 @@ class NextStep:
 
     @property
     def sentence(self) -> str:
-        """What to do, with its condition, cost or risk."""
+        """Return what to do, with its condition, cost or risk."""
         if not self.title:
             return self.says
         return joined(" ", (f"{self.title}.", self.says))
 
     @property
     def fix(self) -> Fix:
-        """Its command, or else its sentence."""
+        """Return its command, or else its sentence."""
         if self.command:
             return Fix(command=self.command, title=self.title)
         if self.action is StepAction.REPAIR:
@@ -151,7 +151,7 @@ class NextStep:
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The step as text. A step of a replacement also has its warning, because it costs money or can lose keys."""
+        """Format the step. One of a replacement also has its warning, because it costs money or can lose keys."""
         title = self.title
         if self.done:
             title += " (done)"
@@ -210,7 +210,7 @@ class CoverageFinding:
 
     @property
     def sentence(self) -> str:
-        """The finding in one line."""
+        """Return the finding in one line."""
         if self.headline:
             return self.headline
         if self.kind is EvidenceKind.HSM:
@@ -219,32 +219,32 @@ class CoverageFinding:
 
     @property
     def identity(self) -> tuple[str, str, str]:
-        """What stays the same from one check to the next."""
+        """Return what stays the same from one check to the next."""
         if self.references:
             return self.kind, self.name, self.references[0]
         return self.kind, self.name, self.listed_by
 
     @property
     def fix(self) -> Fix:
-        """The first step that is due."""
+        """Return the first step that is due."""
         return next((step.fix for step in self.steps if step.due), NO_FIX)
 
 
 def due_step(steps: Sequence[NextStep]) -> NextStep | None:
-    """The step to offer; of a choice, the side that the operator can finish alone."""
+    """Return the step to offer; of a choice, the side that the operator can finish alone."""
     due_steps = [step for step in steps if step.due]
     return min(due_steps, key=lambda step: step.action is StepAction.EVIDENCE, default=None)
 
 
 def password_step(stored: StoredPassword) -> NextStep:
-    """The step for a password that was refused."""
+    """Return the step for a password that was refused."""
     fix = stored.fix
     says = fix.says[:1].upper() + fix.says[1:]
     return NextStep(StepAction.REPAIR, "Use the current password", says, fix.command)
 
 
 def some_hsms(hsm_ids: Sequence[str]) -> str:
-    """The first HSMs, and the number of the others."""
+    """Return the first HSMs, and the number of the others."""
     names = ", ".join(hsm_ids[:_MOST_NAMED])
     if len(hsm_ids) > _MOST_NAMED:
         names += f" and {len(hsm_ids) - _MOST_NAMED} more"
@@ -252,7 +252,7 @@ def some_hsms(hsm_ids: Sequence[str]) -> str:
 
 
 def minute(moment: datetime) -> str:
-    """A time to the minute, as exact as counts are."""
+    """Format a time to the minute, as exact as counts are."""
     return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
 
 
@@ -273,7 +273,7 @@ class KeyAge:
 
     @property
     def earliest(self) -> datetime | None:
-        """The key is not older than this."""
+        """Return the earliest time at which the key can have been made."""
         return self.made_at or self.made_after
 
 
@@ -355,7 +355,7 @@ class ClusterEvidence:
 
     @property
     def as_users(self) -> tuple[str, ...]:
-        """The crypto users that logged in."""
+        """Return the crypto users that logged in."""
         if self.as_user:
             return (self.as_user, *self.other_users)
         return ()
@@ -396,11 +396,11 @@ class ClusterEvidence:
         return tuple(key for key in self.known_keys if key.token and key.coverage not in (FULL, SESSION, UNKNOWN))
 
     def is_new(self, key: ReportedKey) -> bool:
-        """Whether a missing key is young, and no check has reported it."""
+        """Return whether a missing key is young, and no check has reported it."""
         return self.is_young(key) and not self.ages[key.reference].was_reported
 
     def is_young(self, key: ReportedKey) -> bool:
-        """Whether a missing key is known to be younger than 15 minutes, and was not yet seen on every HSM."""
+        """Return whether a missing key is known to be younger than 15 minutes, and was not yet seen on every HSM."""
         age = self.ages.get(key.reference, KeyAge())
         if age.was_everywhere or age.earliest is None or self.at is None:
             return False
@@ -408,38 +408,38 @@ class ClusterEvidence:
 
     @property
     def overdue_keys(self) -> tuple[ReportedKey, ...]:
-        """The missing keys that are not new."""
+        """Return the missing keys that are not new."""
         return tuple(key for key in self.missing_keys if not self.is_new(key))
 
     @property
     def member_ids(self) -> tuple[str, ...]:
-        """The HSMs that hold keys and users: ACTIVE and DEGRADED ones."""
+        """Return the HSMs that hold keys and users: ACTIVE and DEGRADED ones."""
         return (*self.active, *(hsm.hsm_id for hsm in self.hsms if hsm.is_degraded_member))
 
     @property
     def members(self) -> int:
-        """The number of HSMs that hold keys and users."""
+        """Return the number of HSMs that hold keys and users."""
         return len(self.member_ids)
 
     @property
     def reaches_all(self) -> bool:
-        """Whether the client host is connected to all members. It says only to how many, not to which."""
+        """Return whether the client host is connected to all members. It says only to how many, not to which."""
         return (self.connected or 0) >= max(1, self.members)
 
     @property
     def sees_every_hsm(self) -> bool:
-        """Whether the client host is connected to exactly the HSMs that have counts, and none comes or goes."""
+        """Return whether the client host is connected to exactly the HSMs that have counts, and none comes or goes."""
         return self.connected == len(self.active) and not (self.moving or self.degraded or self.unhealthy)
 
     @property
     def sees_every_key(self) -> bool:
-        """Whether the keys of every crypto user were listed."""
+        """Return whether the keys of every crypto user were listed."""
         if self.users is None or self.keys is None or (self.total or 0) > len(self.keys):
             return False
         return not self.unlisted_owners
 
     @property
     def unlisted_owners(self) -> tuple[str, ...]:
-        """The users who can own keys and did not log in."""
+        """Return the users who can own keys and did not log in."""
         others = (user for user in self.users or () if user.name not in map(str.lower, self.as_users))
         return tuple(user.name for user in others if user.may_own_keys)

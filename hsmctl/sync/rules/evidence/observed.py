@@ -48,7 +48,7 @@ FAILED_PROOF = "failed proof"
 
 
 def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now: datetime) -> Observation:
-    """What a check could see, what it found, and what it saw of the problems that were open when it began."""
+    """Return what a check could see, what it found, and what it saw of the problems that were open when it began."""
     evidence = report.evidence
     subjects = subjects_seen(report)
     findings = list(with_problem_ids(_findings(report), problems))
@@ -76,7 +76,7 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
 
 
 def as_sync_check(observation: Observation, report: CoverageReport) -> Observation:
-    """The observation with the check's verdict, and with what kept it from reading a level that it tried."""
+    """Return the observation with the check's verdict, and with what kept it from reading a level that it tried."""
     evidence = report.evidence
     levels = {EvidenceLevel.CONTROL, *evidence.failures}
     if evidence.users is not None:
@@ -111,13 +111,13 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
 
 
 def count_keys(object_classes: Iterable[str]) -> KeyCount:
-    """The number of keys, given the class of each."""
+    """Return the number of keys, given the class of each."""
     classes = list(object_classes)
     return KeyCount(len(classes), classes.count(ObjectClass.PRIVATE) + classes.count(ObjectClass.PUBLIC))
 
 
 def subjects_seen(report: CoverageReport) -> set[Subject]:
-    """The subjects that a check saw completely, on every HSM."""
+    """Return the subjects that a check saw completely, on every HSM."""
     evidence = report.evidence
     subjects: set[Subject] = set()
     if not evidence.reaches_all:
@@ -146,7 +146,7 @@ def subjects_seen(report: CoverageReport) -> set[Subject]:
 
 
 def subject_of(finding: CoverageFinding) -> Subject | None:
-    """What a later look must see to judge a finding; None for what AWS reports."""
+    """Return what a later look must see to judge a finding; None for what AWS reports."""
     if finding.source is EvidenceLevel.CONTROL:
         return None
     if finding.source is EvidenceLevel.HOST:
@@ -159,14 +159,14 @@ def subject_of(finding: CoverageFinding) -> Subject | None:
 
 
 def is_kept(finding: CoverageFinding) -> bool:
-    """Whether a finding is a problem of its subject, and not only of the check."""
+    """Return whether a finding is a problem of its subject, and not only of the check."""
     is_wrong = finding.severity in (EvidenceSeverity.DRIFT, EvidenceSeverity.ATTRIBUTES)
     is_refused_password = finding.kind is EvidenceKind.CONNECTION and bool(finding.listed_by)
     return subject_of(finding) is not None and (is_wrong or is_refused_password or finding.cause in (COPYING, MISSING))
 
 
 def stored_finding(finding: CoverageFinding, subject: Subject, *, detailed: bool = True) -> Finding:
-    """A finding of a sync check as one of an observation."""
+    """Return a finding of a sync check as one of an observation."""
     return Finding(
         subject=subject,
         problem_id=" ".join((*subject, finding.kind, finding.name)),
@@ -226,7 +226,7 @@ def _in_order(sightings: dict[str, Sighting]) -> dict[str, Sighting]:
 
 
 def _user_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) -> Iterator[tuple[str, Sighting]]:
-    """What the list of users shows. Keys and password go with a user, unless the user may have gone with an HSM."""
+    """Say what the list of users shows. Keys and password go with a user, unless it may have gone with an HSM."""
     users = {user.name.lower(): user for user in evidence.users or ()}
     reported_users = {problem.finding.name for problem in problems if problem.finding.subject.topic is Topic.USERS}
     for problem in problems:
