@@ -88,7 +88,7 @@ class Assumptions:
         self._login_failed = False
 
     def tested(self) -> dict[str, Tested]:
-        """The result of each test, by the name of its assumption."""
+        """Return the result of each test, by the name of its assumption."""
         of_aws = {
             "permissions": self._permissions,
             "metrics": self._metrics,
@@ -284,7 +284,7 @@ class Assumptions:
         return Tested(FindingLevel.OK, says, scope.fix, detail=scope.line)
 
     def _admin_keys(self) -> Tested:
-        """AWS does not say whether an admin's `key list` has the keys of every user. Nothing depends on it."""
+        """Test whether an admin's `key list` has every user's keys. AWS does not say; nothing depends on it."""
         listing = self._listing
         if listing is None or all(key.object_class == ObjectClass.PUBLIC for key in listing.keys):
             return _not_tested("no private or secret keys were listed; see cli-keys")
@@ -306,7 +306,7 @@ class Assumptions:
         return Tested(FindingLevel.OK, f"an admin lists every key ({len(keys):,})")
 
     def _deadline(self) -> float:
-        """When a test must have read what it needs."""
+        """Return when a test must have read what it needs."""
         return min(self._end, self._clock.monotonic() + _SECONDS) - 1
 
     def _each_hsm(self) -> Tested:
@@ -405,7 +405,7 @@ def _not_tested(why: str, fix: str = "") -> Tested:
 
 
 def _result(outcome: Outcome[Tested]) -> Tested:
-    """The result, or the kind of its error; an answer that hsmctl cannot parse disproves the assumption."""
+    """Return the result, or the kind of its error; an answer that hsmctl cannot parse disproves the assumption."""
     if not isinstance(outcome, Failed):
         return outcome.value
     error = outcome.error
@@ -422,7 +422,7 @@ def _result(outcome: Outcome[Tested]) -> Tested:
 
 
 def _action(error: HsmctlError) -> str:
-    """The IAM action that an error is about."""
+    """Return the IAM action that an error is about."""
     services = "cloudhsm|cloudwatch|cloudtrail|logs|kms|ec2|secretsmanager|ssm"
     return _matching(rf"(?:{services}):[A-Z][A-Za-z]+", error.what.split()[:1]) or "access"
 

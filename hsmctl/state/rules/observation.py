@@ -134,7 +134,7 @@ class Finding:
 
     @property
     def owner(self) -> str:
-        """The user with whom it is deleted: the user that it is about, or that owns the key or password."""
+        """Return the user with whom it is deleted: the user that it is about, or that owns the key or password."""
         if self.subject.topic is Topic.USERS:
             return self.name.lower()
         if self.key and self.key.owner:
@@ -143,7 +143,7 @@ class Finding:
 
     @property
     def can_be_lost(self) -> bool:
-        """Whether it is about one key or user, so that not finding it again is no proof of a repair."""
+        """Return whether it is about one key or user, so that not finding it again is no proof of a repair."""
         return self.key is not None or (self.subject.topic is Topic.USERS and bool(self.name))
 
 
@@ -181,7 +181,7 @@ class Observation:
 
     @property
     def passed(self) -> bool:
-        """Whether it is a sync check that found no problem."""
+        """Return whether it is a sync check that found no problem."""
         return self.verdict in PASSING_VERDICTS
 
     @property
@@ -206,14 +206,14 @@ class Memory:
         return max((observation.position for observation in self.observations), default=NEVER)
 
     def followed_by(self, observation: Observation | None) -> tuple[Observation, ...]:
-        """The observations, and after them one that began with this memory and is not stored yet."""
+        """Return the observations, and after them one that began with this memory and is not stored yet."""
         if observation is None:
             return self.observations
         newest = replace(observation, follows=self.position, position=self.position + timedelta.resolution)
         return (*self.observations, newest)
 
     def last_key_check(self, user: str = "") -> Observation | None:
-        """The newest sync check that listed keys on every HSM: as this user, or as all the users that it tried."""
+        """Return the newest sync check that listed keys on every HSM: as this user, or as all that it tried."""
         checks = (look for look in reversed(self.observations) if look.verdict)
         return next((check for check in checks if keys_of(user) in check.scope.subjects), None)
 
@@ -225,7 +225,7 @@ class Memory:
         return next((check for check in checks if check.scope.subjects & {UNATTRIBUTED_KEYS, COUNTED_KEYS}), None)
 
     def last_check(self, now: datetime) -> Observation | None:
-        """The newest sync check, if it is recent."""
+        """Return the newest sync check, if it is recent."""
         return next((look for look in reversed(self.observations) if look.verdict and now - look.at <= RECENT), None)
 
 
@@ -235,11 +235,11 @@ def cut_off_id(host: str) -> str:
 
 
 def keys_of(user: str) -> Subject:
-    """The keys that a crypto user lists."""
+    """Return the keys that a crypto user lists."""
     return Subject(Topic.KEYS, user.lower())
 
 
 def sentence_finding(subject: Subject, says: str, cause: str = "") -> Finding:
-    """A finding that has no evidence or steps of its own."""
+    """Return a finding that has no evidence or steps of its own."""
     name = subject.name if subject.topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY) else ""
     return Finding(subject=subject, problem_id=" ".join((*subject, says)), says=says, name=name, cause=cause)
