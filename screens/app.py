@@ -22,13 +22,7 @@ from hsmctl.screens.state.background_threads import call, start
 from hsmctl.screens.state.command_list import FLEET, HSM, INITIALIZATION, KEY, OVERVIEW, SYNC, TOKENS
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.other_contexts import OtherContexts
-from hsmctl.screens.state.session_group import (
-    ALL,
-    OpenedContexts,
-    UnopenedContext,
-    open_contexts,
-    open_sessions,
-)
+from hsmctl.screens.state.session_group import ALL, OpenedContexts, UnopenedContext, open_contexts, open_sessions
 from hsmctl.screens.views.fleet.screen import FleetScreen
 from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
 from textual import on, work

@@ -8,10 +8,7 @@ from dataclasses import dataclass, replace
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_checks import ClientChecks
 from hsmctl.access.client_setup import ClientSetups
-from hsmctl.access.client_steps import (
-    CertificatePaths,
-    ClientSteps,
-)
+from hsmctl.access.client_steps import CertificatePaths, ClientSteps
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import Blank, Command

@@ -11,12 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.client_checks import (
-    FIXED_BY_ADDRESSES,
-    ClientChecks,
-    cluster_entries,
-    configured_addresses,
-)
+from hsmctl.access.client_checks import FIXED_BY_ADDRESSES, ClientChecks, cluster_entries, configured_addresses
 from hsmctl.access.key_packages import KeyPackages
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError
@@ -28,11 +23,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Service
-from hsmctl.host.rules.client_check import (
-    ClientFinding,
-    ClientState,
-    Component,
-)
+from hsmctl.host.rules.client_check import ClientFinding, ClientState, Component
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.net.expected_clients import ExpectedClients
 

@@ -13,12 +13,7 @@ from functools import partial
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import ClientSetups
-from hsmctl.access.client_steps import (
-    CertificatePaths,
-    ClientSteps,
-    address_step,
-    set_certificate,
-)
+from hsmctl.access.client_steps import CertificatePaths, ClientSteps, address_step, set_certificate
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, waive

@@ -33,16 +33,7 @@ from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import planned_key
 from hsmctl.host.rules.quorum import QuorumTopic
-from hsmctl.host.rules.user import (
-    FULL,
-    INCONSISTENT,
-    KMS_USER,
-    HsmUser,
-    Role,
-    Trouble,
-    check_name,
-    find,
-)
+from hsmctl.host.rules.user import FULL, INCONSISTENT, KMS_USER, HsmUser, Role, Trouble, check_name, find
 from hsmctl.password.passwords import Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.remember import remember_deletion

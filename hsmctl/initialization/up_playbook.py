@@ -10,10 +10,7 @@ from pathlib import Path
 
 from hsmctl.access.admins import Admins
 from hsmctl.access.client_setup import ClientSetups
-from hsmctl.access.client_steps import (
-    ClientSteps,
-    install_ca_step,
-)
+from hsmctl.access.client_steps import ClientSteps, install_ca_step
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal

@@ -19,14 +19,7 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import ID_PREFIX, every_variant, for_cluster
 from hsmctl.base.settings.entries import ClusterEntry
-from hsmctl.base.settings.hints import (
-    PASSWORD_SOURCE,
-    USER,
-    ClusterSection,
-    config_set_in,
-    password_key,
-    set_token,
-)
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, USER, ClusterSection, config_set_in, password_key, set_token
 from hsmctl.base.settings.loader import config_path, read
 from hsmctl.base.settings.typed import typed_source
 from hsmctl.base.text_format import some

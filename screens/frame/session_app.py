@@ -15,12 +15,7 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import keep_last_known
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.preferences import Preferences, PreferencesFile, usable_interval
-from hsmctl.screens.state.session_group import (
-    OpenedContexts,
-    UnopenedContext,
-    context_name,
-    open_sessions,
-)
+from hsmctl.screens.state.session_group import OpenedContexts, UnopenedContext, context_name, open_sessions
 from hsmctl.screens.widgets.base_app import BaseApp
 from textual.signal import Signal
 

@@ -19,12 +19,7 @@ from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
-from hsmctl.screens.widgets.facts import (
-    Fact,
-    command_lines,
-    finding_lines,
-    section,
-)
+from hsmctl.screens.widgets.facts import Fact, command_lines, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size

@@ -18,11 +18,7 @@ from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading, note_lines
-from hsmctl.screens.widgets.facts import (
-    command_lines,
-    finding_lines,
-    section,
-)
+from hsmctl.screens.widgets.facts import command_lines, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size

@@ -17,11 +17,7 @@ from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
-from hsmctl.screens.widgets.facts import (
-    error_details,
-    error_lines,
-    section,
-)
+from hsmctl.screens.widgets.facts import error_details, error_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from textual.geometry import Size

@@ -10,9 +10,7 @@ import click
 
 from hsmctl.access.client_checks import OTHER_CLUSTER, ClientChecks
 from hsmctl.access.client_setup import ClientSetups
-from hsmctl.access.client_steps import (
-    CertificatePaths,
-)
+from hsmctl.access.client_steps import CertificatePaths
 from hsmctl.access.key_packages import KeyOperations, KeyPackages
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command, advice_lines

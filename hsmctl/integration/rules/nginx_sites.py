@@ -7,16 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from hsmctl.integration.rules.listeners import (
-    ANY,
-    ANY6,
-    MAX_DEPTH,
-    Listener,
-    ReadFiles,
-    endpoint,
-    ports_of,
-    unreadable,
-)
+from hsmctl.integration.rules.listeners import ANY, ANY6, MAX_DEPTH, Listener, ReadFiles, endpoint, ports_of, unreadable
 
 _WORD = re.compile(r"""\s+|#[^\n]*|[{};]|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|(?:\\.|\$\{|[^\s;{])+""", re.DOTALL)
 _PROTOCOLS = ("http", "stream", "mail")

@@ -41,12 +41,7 @@ from hsmctl.sync.key_coverage import Coverage
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_purpose import (
-    PURPOSE_WORDS,
-    attribute_warnings,
-    parse_attributes,
-    with_secret_defaults,
-)
+from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, attribute_warnings, parse_attributes, with_secret_defaults
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)

@@ -22,14 +22,7 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.commands.key_table import (
-    KeyRow,
-    KeySharing,
-    fingerprint,
-    key_row,
-    key_rows,
-    key_table,
-)
+from hsmctl.key.commands.key_table import KeyRow, KeySharing, fingerprint, key_row, key_rows, key_table
 from hsmctl.key.commands.token_options import TokenChoice, client_option, with_token_options
 from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.keys import Keys

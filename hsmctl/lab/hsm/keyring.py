@@ -15,12 +15,7 @@ from typing import NamedTuple
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm import key_attributes
 from hsmctl.lab.hsm.key_quorum import CKA_QUORUM, KeyQuorum
-from hsmctl.lab.hsm.key_value import (
-    octet_string,
-    private_values,
-    secret_check_value,
-    stored_values,
-)
+from hsmctl.lab.hsm.key_value import octet_string, private_values, secret_check_value, stored_values
 from hsmctl.lab.hsm.object_file import (
     CKA_CHECK_VALUE,
     CKA_CLASS,

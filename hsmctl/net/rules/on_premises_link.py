@@ -15,15 +15,7 @@ from hsmctl.net.rules.direct_connect import (
     check_routes,
 )
 from hsmctl.net.rules.endpoint import Endpoint
-from hsmctl.net.rules.finding import (
-    Direction,
-    FindingCode,
-    HopKind,
-    NetFinding,
-    NetVerdict,
-    make_finding,
-    verdict_of,
-)
+from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetFinding, NetVerdict, make_finding, verdict_of
 from hsmctl.net.rules.missing_data import not_read, of_other_account
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.vpn import check_vpn

@@ -17,12 +17,7 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity
 from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork
 from hsmctl.status.status import RegionReader, RegionStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    Clue,
-    EvidenceKind,
-    EvidenceLevel,
-    NextStep,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, EvidenceLevel, NextStep
 
 T = TypeVar("T")
 _NOT_ASKED = "Skipped users, quorum and trust anchors (add --host)"

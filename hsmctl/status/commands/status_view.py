@@ -19,11 +19,7 @@ from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.status.commands.status_document import ClusterStatusRow, StatusFindingRow, StatusShown, UnfinishedRow
 from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
 from hsmctl.sync.commands.finding_text import all_notes, current_steps, further_keys_note, short_notes
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    KEY_METRIC,
-    USER_METRIC,
-    minute,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, minute
 
 _MAX_NAMED = 5
 """Most problems to name in a monitoring line, beside unfinished work."""

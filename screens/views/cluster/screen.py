@@ -10,17 +10,7 @@ from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.state.cluster_problems import hsm_problem, problems_of, worst_hsms_first
 from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, problem_verdict, problem_word
 from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization, report_command
-from hsmctl.screens.state.command_list import (
-    ADD,
-    DESCRIBE,
-    FILTER,
-    FIX,
-    INITIALIZATION,
-    OPEN,
-    REMOVE,
-    REPAIRS,
-    REPLACE,
-)
+from hsmctl.screens.state.command_list import ADD, DESCRIBE, FILTER, FIX, INITIALIZATION, OPEN, REMOVE, REPAIRS, REPLACE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hsm_figures import HsmFigures, figures_by_zone
 from hsmctl.screens.state.mark_rank import rank
@@ -32,12 +22,7 @@ from hsmctl.screens.views.hsm.details import count_text, hsm_description
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import Detail, heading
-from hsmctl.screens.widgets.facts import (
-    cluster_facts,
-    cluster_title,
-    problem_lines,
-    section,
-)
+from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, problem_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.measure_panel import MeasurePanel
 from hsmctl.screens.widgets.panel import Area, Panel

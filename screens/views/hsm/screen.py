@@ -14,15 +14,7 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of, problems_of_hsm
 from hsmctl.screens.state.cluster_verdict import cluster_verdict, problem_word
 from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import (
-    CHECK,
-    FIX,
-    HSM,
-    REMOVE,
-    REPLACE,
-    SESSIONS,
-    SINCE,
-)
+from hsmctl.screens.state.command_list import CHECK, FIX, HSM, REMOVE, REPLACE, SESSIONS, SINCE
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.hsm_figures import HsmFigures, figures_by_zone

@@ -53,13 +53,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
 from hsmctl.state.rules.open_problems import Standing
 from hsmctl.status.rules.problem import Cause
-from hsmctl.sync.rules.evidence.cluster_evidence import (
-    Clue,
-    CoverageFinding,
-    EvidenceKind,
-    NextStep,
-    StepAction,
-)
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, CoverageFinding, EvidenceKind, NextStep, StepAction
 from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.repair_list import Repair, listed_steps, repair_of_finding
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey

@@ -4,15 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.cluster.rules.count_gaps import (
-    SETTLED,
-    CountGaps,
-    behind,
-    by_minute,
-    common_minutes,
-    count_gaps,
-    is_quiet,
-)
+from hsmctl.cluster.rules.count_gaps import SETTLED, CountGaps, behind, by_minute, common_minutes, count_gaps, is_quiet
 from hsmctl.cluster.rules.lasting_gaps import BUSY_MINUTES, gap_trend, present_gaps
 from hsmctl.sync.rules.evidence.cluster_evidence import USER_METRIC, ClusterEvidence
 
