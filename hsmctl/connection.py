@@ -442,7 +442,7 @@ class Connection:
             return self.hosts.remote(name, deadline)
 
         def locate(replica: Replica, deadline: float, start: StartLibrary, stack: ExitStack) -> StartedLibrary:
-            if replica.is_single_hsm or not (replica.known_cluster_id):
+            if replica.is_single_hsm or not replica.known_cluster_id:
                 return start(LibrarySetup(replica=replica), stack)
             if not replica.is_implied:
                 return start(self.libraries.check(replica, deadline), stack)
