@@ -272,3 +272,22 @@ def test_clean_deletes_only_a_temporary_cluster_also_without_its_journal(world):
     assert f"next: hsmctl recovery clean {TEMPORARY}" in world.run("recovery", "report").out
     assert world.run("recovery", "clean", CLUSTER, *CONFIRM).code == 5
     assert (world.run("recovery", "clean", "--confirm", TEMPORARY[-6:]).code, world.left()) == (0, set())
+
+
+@pytest.mark.parametrize(
+    ("counts", "code", "says"),
+    [
+        ((1,), 0, "passed: restored 4 users; keys were only counted: 1 in the backup, 1 in the manifest"),
+        ((0,), 1, "0 in the backup, 1 in the manifest"),
+        ((), 3, "no key was listed or counted"),
+    ],
+)
+def test_a_backup_with_only_the_keys_of_kms_passes_only_on_their_count(tmp_path, counts, code, says):
+    world = DrillWorld(tmp_path)
+    hold_keys(world, owned_key(9, "backing", "kmsuser"))
+    world.backup = deepcopy(world.consoles.cluster)
+    world.estate.keys = {**dict.fromkeys(HSMS, (1,)), "hsm-new00000000": counts}
+    world.sign()
+    ran = world.drill()
+    assert ran.code == code
+    assert says in " ".join(ran.out.split())

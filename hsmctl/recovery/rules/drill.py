@@ -134,12 +134,27 @@ def _without_differences(
     if manifest.keys and not key_count and (restored.keys or manifest.taken_at > base.backup_at):
         says = "the cluster had none of the manifest's keys when the backup was taken, so no key was compared"
         return replace(base, says=says, fix=_after_next_backup(base))
+    if manifest.hidden_keys and not key_count:
+        return _judge_by_count(base, manifest, restored.count, user_count)
     keys = manifest.scope.keys
     if key_count < len(manifest.keys):
         keys = f"{key_count:,} of the manifest's {counted(len(manifest.keys), 'key')}; the rest did not exist then"
     elif not manifest.scope.complete:
         keys = f"the {counted(key_count, 'key')} of {user_names(manifest.listed_by)}"
     return replace(base, verdict=DrillVerdict.PASSED, says=f"restored {counted(user_count, 'user')} and {keys}", fix="")
+
+
+def _judge_by_count(base: DrillResult, manifest: Manifest, count: int | None, user_count: int) -> DrillResult:
+    """Return the result for a cluster of which no key can be listed, such as one that serves only KMS."""
+    users = f"restored {counted(user_count, 'user')}"
+    if count is None:
+        fix = "make sure that cloudwatch:GetMetricData is allowed, and repeat the restore test"
+        return replace(base, says=f"{users}, but no key was listed or counted", fix=fix)
+    if count == 0:
+        return replace(base, says=f"{users}, but the cluster had no key at that time", fix=_after_next_backup(base))
+    total = len(manifest.keys) + manifest.hidden_keys
+    says = f"{users}; keys were only counted: {count:,} in the backup, {total:,} in the manifest"
+    return replace(base, verdict=DrillVerdict.PASSED, says=says, fix="")
 
 
 def _after_next_backup(result: DrillResult) -> str:
