@@ -240,7 +240,31 @@ def test_sharing_and_approvals_come_from_cloudhsm_cli(key: Key, told: dict[str, 
 
 def test_a_violation_names_the_use_to_turn_off() -> None:
     (violation,) = asked(replace(AES, attributes=AES.attributes | {"wrap", "decrypt"}), "KY-06").findings
-    assert (violation.saw, violation.surplus_use) == ("may wrap and decrypt", "decrypt")
+    assert (violation.saw, violation.surplus_use) == ("may wrap and decrypt", "wrap")
+    assert "can no longer wrap" in violation.stops
+
+
+@pytest.mark.parametrize(
+    ("uses", "settings", "purpose"),
+    [
+        ("encrypt decrypt sign", "sign=false", "sign"),
+        ("wrap unwrap sign", "sign=false", "sign"),
+        ("encrypt decrypt wrap", "wrap=false", "kek"),
+        ("encrypt decrypt wrap unwrap", "wrap=false encrypt=false", "data"),
+    ],
+)
+def test_a_secret_key_can_still_read_what_it_has_protected(uses: str, settings: str, purpose: str) -> None:
+    (violation,) = asked(replace(AES, attributes=frozenset(uses.split())), "KY-06").findings
+    generate, change = commands_in(violation.fix)
+    assert " ".join(change.arguments[1:]) == settings
+    assert f"--for {purpose}" in generate
+
+
+def test_a_private_key_can_still_sign() -> None:
+    identity = AES.identity._replace(object_class=ObjectClass.PRIVATE)
+    key = replace(AES, identity=identity, key_type="RSA", attributes=frozenset({"sign", "decrypt"}))
+    (violation,) = asked(key, "KY-06").findings
+    assert violation.surplus_use == "decrypt"
     assert "can no longer be decrypted" in violation.stops
 
 

@@ -13,7 +13,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.token.rules.key import Key, ObjectClass, text
-from hsmctl.token.rules.key_purpose import possible_uses
+from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, Purpose, possible_uses
 from hsmctl.token.rules.transport_name import PREFIX
 
 RuleCheckResult = Broken | Doubt | None
@@ -137,24 +137,31 @@ def _on_curve(key: Key) -> RuleCheckResult:
 
 def _combines_uses(key: Key) -> RuleCheckResult:
     if pairs := [pair for pair in _CONFLICTS if {*pair} <= key.attributes]:
-        second_uses = dict.fromkeys(second for _, second in pairs)
-        kind = "RSA" if key.key_type == "RSA" else "AES"
-        purpose = "kek" if [*second_uses] == ["unwrap"] else "data"
-        generate = (
-            Command("key generate", kind, cluster=SAME_CLUSTER, options={"--for": purpose, "--label": Blank("NEW")})
-            + ", for a second key; move the applications and their data to it"
-        )
-        settings = [f"{use}=false" for use in second_uses]
-        use, surplus_use = pairs[0]
-        return Broken(
-            f"may {use} and {surplus_use}",
-            generate + "; " + Command("key set", Blank("KEY"), *settings, cluster=SAME_CLUSTER),
-            surplus_use,
-            stops=what_stops(dict.fromkeys(second_uses, False)),
-        )
+        return _separate_uses(key, pairs)
     possible = possible_uses(key.key_type, key.identity.object_class)
     suspected_uses = key.attributes | key.unknown & {*possible}
     return _unreported(key, *sorted({name for pair in _CONFLICTS if {*pair} <= suspected_uses for name in pair}))
+
+
+def _separate_uses(key: Key, pairs: Sequence[tuple[str, str]]) -> Broken:
+    """Advise moving one use of each pair to a second key.
+
+    A secret key keeps reading what it has protected. A private key keeps signing, because certificates name it.
+    """
+    kept_uses = {"sign"} if key.identity.object_class is ObjectClass.PRIVATE else {"decrypt", "unwrap"}
+    surplus_uses = list(dict.fromkeys(use for pair in pairs for use in pair if use not in kept_uses))
+    purposes = {PURPOSE_WORDS[use] for use in surplus_uses}
+    purpose = Purpose.DATA if Purpose.DATA in purposes else PURPOSE_WORDS[surplus_uses[0]]
+    kind = "RSA" if key.key_type == "RSA" else "AES"
+    generate = Command("key generate", kind, cluster=SAME_CLUSTER, options={"--for": purpose, "--label": Blank("NEW")})
+    turn_off = Command("key set", Blank("KEY"), *(f"{use}=false" for use in surplus_uses), cluster=SAME_CLUSTER)
+    move = f"move the applications that {' or '.join(surplus_uses)}, and their data, to it"
+    return Broken(
+        f"may {' and '.join(pairs[0])}",
+        generate + f", for a second key; {move}; " + turn_off,
+        surplus_uses[0],
+        stops=what_stops(dict.fromkeys(surplus_uses, False)),
+    )
 
 
 def _is_transport_key(key: Key) -> RuleCheckResult:
