@@ -40,6 +40,7 @@ from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.scenario import Scenarios
 from hsmctl.lab_client.values import CloneUser, LabClone, LabOptions, LabStatus
 
+_CLUSTER_NAME = "lab"
 _PATIENCE = timedelta(seconds=5)
 """How long a step may take before it is reported, and before the HSMs and faults are checked."""
 _ENDED = ("dead",)
@@ -67,7 +68,8 @@ class LabRunner(Service):
     def up(self, options: LabOptions, *, empty: bool = False) -> Iterator[str]:
         """Start the lab and create an ACTIVE cluster with `options.hsms` HSMs; yields a line for each step.
 
-        An empty lab has subnets and a client host, but no cluster.
+        An empty lab has subnets and a client host, but no cluster. A lab that has only clusters of other names is
+        started, and they stay as they are.
 
         Raises:
             Conflict: a lab with other options exists, its cluster is in a final state, or a fault keeps an HSM from
@@ -84,6 +86,9 @@ class LabRunner(Service):
         connection = self.connection.lab_connection()
         if status.seconds_behind:
             connection.clock = _ClockBehind(timedelta(seconds=status.seconds_behind))
+        if self._cluster(connection) is None and connection.account.clusters():
+            self._check_nodes(_ENDED)
+            return
         while (cluster := self._cluster(connection)) is None or not self._complete(cluster, options):
             yield from self._next(connection, cluster, status, options)
         if len(cluster.hsms) == 1:
@@ -128,10 +133,7 @@ class LabRunner(Service):
         return self.use(LabProgram)
 
     def _cluster(self, connection: Connection) -> Cluster | None:
-        clusters = connection.account.clusters()
-        if clusters:
-            return clusters[0]
-        return None
+        return next((cluster for cluster in connection.account.clusters() if cluster.name == _CLUSTER_NAME), None)
 
     def _complete(self, cluster: Cluster, options: LabOptions) -> bool:
         return cluster.state is ClusterState.ACTIVE and len(cluster.active_hsms) >= options.hsms
@@ -230,7 +232,7 @@ def _plan(connection: Connection, cluster: Cluster | None, status: LabStatus, op
     target = UpTarget(
         hsms=options.hsms,
         new=NewCluster(
-            subnets=tuple(subnets.values()), hsm_type=options.hsm_type, mode=options.mode, tags={"Name": "lab"}
+            subnets=tuple(subnets.values()), hsm_type=options.hsm_type, mode=options.mode, tags={"Name": _CLUSTER_NAME}
         ),
         authority={"ca": "context"},
         authority_words="the lab's CA",

@@ -175,3 +175,13 @@ def test_the_cluster_has_the_mode_of_the_lab(tmp_path: Path) -> None:
     world = without_lab()
     assert hsmctl(world, "lab", "up", "--mode", "NON_FIPS", folder=tmp_path).code == ExitCode.OK
     assert [each.mode.upper() for each in world.plane.held.values()] == ["NON_FIPS"]
+
+
+def test_up_leaves_a_cluster_that_it_did_not_create_as_it_is() -> None:
+    world = World()
+    cluster = world.plane.held[CLUSTER]
+    orders = replace(cluster, tags={"Name": "orders"}, hsms=cluster.hsms[:2])
+    world.plane.held[CLUSTER] = orders
+    assert hsmctl(world, "lab", "up").code == ExitCode.OK
+    assert [held.hsms for held in world.plane.held.values()] == [orders.hsms]
+    assert not world.lab.equipped
