@@ -8,6 +8,8 @@ from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
+from support.healthy.shaped_world import ShapedWorld
+from support.healthy.shapes import SHAPES
 from support.host.memory_clients import MemoryConsoles
 from support.screens.stage import opened
 from support.world import CLUSTER, FakeClock, World, aws_context, three_hsms
@@ -17,6 +19,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.host.host_choice import HostChoice, HostSearch
+from hsmctl.host.rules.skipped_hosts import Overtaken, skipped_host
 from hsmctl.host.rules.user import Role
 from hsmctl.host.skip_notices import SkipNotices
 from hsmctl.state.recall import recall_if_readable
@@ -111,6 +114,28 @@ def test_a_stopped_host_is_named_and_raises_no_alarm(world):
     world.consoles.cluster.down["app1"] = Unreachable("app1", "no answer")
     assert "used app2, because app1" in run(world, "user list").err
     assert "client app1" not in run(world, "status --no-reach").out
+
+
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [
+        (Unreachable("app1", "connection refused"), ExitCode.OK),
+        (Overtaken("no answer within 6 s"), ExitCode.OK),
+        (Denied("app1", "the host key has changed"), ExitCode.PARTIAL),
+    ],
+)
+def test_status_passes_through_the_next_host_only_if_the_first_may_be_stopped(tmp_path, error, code):
+    world = ShapedWorld(SHAPES["stopped-host"], tmp_path)
+    world.contents.down["app1"] = error
+    ran = world.run("status", "--host")
+    assert ran.code == code
+    assert error.why in " ".join(ran.out.split())
+    assert "used app2" in " ".join(ran.out.split())
+
+
+def test_a_host_that_answers_but_waits_for_the_hsms_is_not_taken_for_stopped():
+    host = skipped_host("app1", CLUSTER, Overtaken("no answer"), serves=True, has_other_hosts=True)
+    assert not host.may_be_stopped
 
 
 def test_if_no_host_connects_all_are_named_and_none_is_blamed(world):

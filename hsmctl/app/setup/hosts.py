@@ -26,7 +26,7 @@ from hsmctl.cluster.io.cluster_ca import CustomerCas, certificates_only, fingerp
 from hsmctl.host.io.ssh_aliases import SshAliases, overlooked_config
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
 from hsmctl.host.rules.probe import LOCAL
-from hsmctl.host.rules.serving import serving
+from hsmctl.host.rules.serving import addressed_clusters, serving
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 
 _DESTINATION = re.compile(r"(?:([^\s-]\S*)@)?([0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*|\w[^\s@:]*)(?::([0-9]+))?")
@@ -57,6 +57,8 @@ class HostSetup:
         self._clusters = clusters
         self._served: dict[str, list[Cluster]] = {}
         """The clusters that each host is configured for; a host that did not answer is missing."""
+        self._addressed: dict[str, list[Cluster]] = {}
+        """The clusters whose addresses each host has; it may have them under a wrong cluster ID."""
         self._speakers: dict[str, str] = {}
         """By cluster ID, a host whose cloudhsm-cli is connected to it."""
         self._known_ids: set[str] = set()
@@ -231,7 +233,7 @@ class HostSetup:
             self._conversation.fail(error)
             self._draft.drop()
             return False
-        self._assign([candidate.name], self._served[candidate.name] or [cluster])
+        self._assign([candidate.name], self._clusters_of(candidate.name, [cluster]))
         return True
 
     def _add(self, candidate: _Candidate, meant_for: Sequence[Cluster]) -> None:
@@ -240,7 +242,7 @@ class HostSetup:
             return
         question = Question(text=f"SSH name of {candidate.name}", default=candidate.address)
         if self._conversation.insist(question, partial(self._add_with_login, candidate), candidate.destination):
-            self._assign([candidate.name], self._served[candidate.name] or meant_for)
+            self._assign([candidate.name], self._clusters_of(candidate.name, meant_for))
             return
         self._draft.drop()
         if candidate.source:
@@ -290,11 +292,13 @@ class HostSetup:
         self._served[name] = [
             cluster for cluster in connection.account.clusters() if verdicts[cluster.cluster_id].serves
         ]
+        self._addressed[name] = addressed_clusters(configuration, connection.account.clusters())
         if not self._served[name]:
-            cluster_id = self._clusters[0].cluster_id
-            self._tell(
-                Mark.BAD, f"{name} {verdicts[cluster_id].why}", Command("client check", name, cluster=cluster_id)
-            )
+            cluster_id = self._clusters_of(name, self._clusters)[0].cluster_id
+            why = verdicts[cluster_id].why
+            if self._addressed[name]:
+                why = f"has addresses of {cluster_id}, but {why}"
+            self._tell(Mark.BAD, f"{name} {why}", Command("client check", name, cluster=cluster_id))
         for cluster in self._clusters:
             if not verdicts[cluster.cluster_id].serves:
                 continue
@@ -312,6 +316,10 @@ class HostSetup:
                 self._tell(Mark.REPORTED, f"{says} of {title(cluster)}")
             else:
                 self._tell(Mark.PARTIAL, f"{says} of {title(cluster)}", check)
+
+    def _clusters_of(self, name: str, meant_for: Sequence[Cluster]) -> Sequence[Cluster]:
+        """Return the clusters under which a tested host is listed; `meant_for` if its configuration names none."""
+        return self._served[name] or self._addressed[name] or meant_for
 
     def _assign(self, hosts: Sequence[str], clusters: Sequence[Cluster]) -> None:
         """List hosts in the sections of their clusters. A new list keeps the hosts that the cluster has had."""

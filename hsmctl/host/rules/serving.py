@@ -43,6 +43,8 @@ class SkippedHost:
     """Whether it did not answer or cannot connect. A host with a tunnel or without cloudhsm-cli may be in order."""
     is_cut_off: bool = False
     """Whether it answers and serves the cluster, but did not connect to the HSMs."""
+    may_be_stopped: bool = False
+    """Whether the host itself did not answer, which says nothing about the cluster."""
     fix: str = ""
 
 
@@ -95,6 +97,12 @@ def hsm_addresses(cluster: Cluster) -> frozenset[str]:
     """Return the IPv4 and IPv6 addresses of a cluster's HSMs, spelled as in a parsed configuration."""
     hsms = [hsm for hsm in cluster.hsms if hsm.state is not HsmState.DELETED]
     return frozenset(usual_address(address) for hsm in hsms for address in (hsm.address, hsm.address6) if address)
+
+
+def addressed_clusters(configuration: ClientConfiguration, clusters: Sequence[Cluster]) -> list[Cluster]:
+    """Return the clusters that have an HSM at one of the configured addresses, whatever ids are configured."""
+    owner_ids = {cluster_id for entry in configuration.clusters for cluster_id in _owners(entry, clusters)}
+    return [cluster for cluster in clusters if cluster.cluster_id in owner_ids]
 
 
 def configure_command(cluster_id: str, host: str, *, has_other_hosts: bool) -> Command:

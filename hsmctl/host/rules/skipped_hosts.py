@@ -28,7 +28,7 @@ def skipped_host(
         says = f"{name} {verdict.why}"
         return SkippedHost(name=name, says=says, is_stranded=verdict.is_stranded, is_broken=is_broken, fix=fix)
     if isinstance(error, Overtaken):
-        return SkippedHost(name=name, says=f"{name} gave {error}", is_broken=True, fix=fix)
+        return SkippedHost(name=name, says=f"{name} gave {error}", is_broken=True, may_be_stopped=not serves, fix=fix)
     is_unprepared = isinstance(error, Unprepared)
     if serves and isinstance(error, Unreachable | DeviceError) and not is_unprepared:
         says = f"{name} did not connect to the HSMs ({error.why or error})"
@@ -37,5 +37,9 @@ def skipped_host(
         serves or isinstance(error, Unreachable | Denied | UsageError | DamagedConfiguration)
     ) and not is_unprepared
     return SkippedHost(
-        name=name, says=f"{name} could not be asked ({error})", is_broken=is_broken, fix=error.hint or fix
+        name=name,
+        says=f"{name} could not be asked ({error})",
+        is_broken=is_broken,
+        may_be_stopped=isinstance(error, Unreachable) and not is_unprepared,
+        fix=error.hint or fix,
     )

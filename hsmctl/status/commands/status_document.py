@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TypeVar
 
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, joined
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import counted, some
@@ -165,6 +165,8 @@ def status_document(results: Sequence[RegionStatus], *, host: bool) -> StatusSho
         not_asked = _NOT_ASKED
     if not_asked and (unchecked := _unchecked_hosts_note(statuses)):
         not_asked += ". " + unchecked
+    if not_asked:
+        not_asked = joined(". ", [not_asked, *_stopped_host_notes(statuses)])
     return StatusShown(
         severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
         says=_summary(causes, len(statuses), [region.place for region in unread], errors),
@@ -175,6 +177,16 @@ def status_document(results: Sequence[RegionStatus], *, host: bool) -> StatusSho
         not_asked=not_asked,
         unfinished=tuple(unfinished),
     )
+
+
+def _stopped_host_notes(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -> Iterator[str]:
+    """Name each client host that did not answer, and the one that was used instead."""
+    for _, status in statuses:
+        if status.facts and isinstance(status.facts.coverage, Ok):
+            evidence = status.facts.coverage.value.evidence
+            for host in evidence.skipped_hosts:
+                if host.may_be_stopped and evidence.host:
+                    yield f"Client host {host.says}; used {evidence.host}"
 
 
 def _unchecked_hosts_note(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -> str:

@@ -186,20 +186,24 @@ def check_fix(facts: Facts, client: str) -> Fix:
 
 
 def of_skipped_hosts(facts: Facts) -> Iterator[Problem]:
-    """Report broken hosts that were skipped, unless the stored addresses or the check's failure name them."""
+    """Report broken hosts that were skipped, unless the stored addresses or the check's failure name them.
+
+    A host that may be stopped raises no alarm, just as if it came after the one that was used.
+    """
     if not isinstance(facts.coverage, Ok):
         return
     evidence = facts.coverage.value.evidence
     if EvidenceLevel.HOST in evidence.failures and not evidence.host:
         return
+    instead = f"; used {evidence.host}" if evidence.host else ""
     for host in evidence.skipped_hosts:
-        if host.is_broken and not host.is_stranded:
+        if host.is_broken and not (host.is_stranded or (host.may_be_stopped and evidence.host)):
             yield Problem(
                 topic=StatusTopic.REACH,
                 severity=StatusSeverity.UNKNOWN,
                 cause=Cause.NOT_CONNECTED,
                 brief="host skipped",
-                says=f"client host {host.says}",
+                says=f"client host {host.says}{instead}",
                 about=host.name,
                 client=host.name,
                 grade=None,

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.evidence import value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import counted, duration
@@ -90,15 +90,16 @@ def _wait(cluster: Cluster) -> Fix:
     return Fix(command=Command("timeline", cluster=cluster.cluster_id), says="wait, or see who started the change")
 
 
-def of_parking(cluster: Cluster, parking: Parking) -> Iterator[Problem]:
+def of_parking(cluster: Cluster, parking: Parking, *, has_client_hosts: bool) -> Iterator[Problem]:
     """Judge a parked cluster. This replaces the findings about its state, its size and the age of its backups."""
+    options: dict[str, OptionValue] = {"--to": "2", "--update-clients": has_client_hosts}
     yield Problem(
         topic=StatusTopic.STATE,
         severity=StatusSeverity.OK,
         cause=Cause.PARKED,
         brief="parked",
         says=parking.says,
-        remedy=Remedy(fix=Fix(command=Command("cluster scale", cluster=cluster.cluster_id, options={"--to": "2"}))),
+        remedy=Remedy(fix=Fix(command=Command("cluster scale", cluster=cluster.cluster_id, options=options))),
     )
     for hsm in existing_hsms(cluster):
         yield _of_inactive_hsm(cluster, hsm)

@@ -150,7 +150,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
 
     parking = facts.parking
     if parking:
-        yield from of_parking(cluster, parking)
+        yield from of_parking(cluster, parking, has_client_hosts=facts.has_client_hosts)
     else:
         yield continue_as_begun(of_state(cluster), facts)
         yield from of_hsms(cluster, facts.size)
