@@ -132,14 +132,17 @@ class KeyScope:
         return counted(self.listed_keys, "key") + owners
 
     def others(self, fate: str = "not listed") -> str:
-        """Return a sentence about the keys that are left out, which were `fate`; empty if there are none."""
+        """Return a sentence about the keys that are left out, which were `fate`; empty if there are none.
+
+        AWS does not say whether its count includes stored certificates, which no listing of keys has.
+        """
         if self.complete:
             return ""
         owners = _names(self.unlisted_users, "or") or "other crypto users"
         if self.unseen_keys == 1:
-            return f"The other one, of {owners}, was {fate}."
+            return f"The other one, a certificate or a key of {owners}, was {fate}."
         if self.unseen_keys:
-            return f"The {self.unseen_keys:,} others, of {owners}, were {fate}."
+            return f"The {self.unseen_keys:,} others, certificates or keys of {owners}, were {fate}."
         if self.unlisted is None:
             return f"Any keys of other crypto users were {fate}."
         if any(other.reason is UnlistedReason.PARTLY_LISTED for other in self.unlisted):
