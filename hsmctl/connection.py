@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from hsmctl.aws.account import Account
     from hsmctl.aws.cluster import Cluster
     from hsmctl.aws.control_plane import ControlPlane
+    from hsmctl.aws.key_store_listing import AwsKeyStores
     from hsmctl.aws.session import Aws
     from hsmctl.base.clock import Clock
     from hsmctl.base.settings.entries import TokenEntry
@@ -150,6 +151,12 @@ class Connection:
         if self.context.clients:
             twin.hosts = self.hosts  # it keeps its SSH connections open
         return twin
+
+    def use_host(self, cluster_id: str, host: str) -> None:
+        """Work on a cluster only through this client host; a connection that this one is a copy of is not affected."""
+        self.named_hosts = {**self.named_hosts, cluster_id: host}
+        for name in ("console", "libraries", "tokens"):  # they ask the connection that made them for its hosts
+            vars(self).pop(name, None)
 
     def for_one_reading(self) -> Connection:
         """Return a connection for many reads at one moment: it asks AWS each question once, and changes nothing."""
@@ -274,6 +281,13 @@ class Connection:
         return Account(lambda: aws, self.context)
 
     @cached_property
+    def key_stores(self) -> AwsKeyStores:
+        """Return the adapter that lists the KMS key stores of the region."""
+        from hsmctl.aws.key_store_listing import AwsKeyStores
+
+        return AwsKeyStores(lambda: self.aws)
+
+    @cached_property
     def bucket(self) -> Bucket | None:
         """Return the folder in S3 that the context's team shares; None if it has none."""
         if self.context.state is None:
@@ -327,8 +341,17 @@ class Connection:
         return FileBreaker(self.settings.state_folder, self.clock)
 
     def login_gate(self, breaker: FileBreaker) -> LoginGate:
-        """Return the gate that stops a login whose password was refused before, here or elsewhere in the team."""
-        return lambda replica, login, deadline: self.state.logins.gate(breaker, replica, login, deadline)
+        """Return the gate that stops a login whose password was refused before in the team, or whose user KMS uses."""
+        from hsmctl.host.rules.user import KMS_USER
+
+        def gate(replica: Replica, login: Login, deadline: float) -> AbstractContextManager[None]:
+            if login.user.lower() == KMS_USER and replica.known_cluster_id:
+                from hsmctl.host.kms_user import check_kms_user_may_log_in
+
+                check_kms_user_may_log_in(self.key_stores, replica.known_cluster_id)
+            return self.state.logins.gate(breaker, replica, login, deadline)
+
+        return gate
 
     @cached_property
     def operations(self) -> Operations:

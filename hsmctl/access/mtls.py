@@ -26,7 +26,6 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.mtls import (
     LEAST_HOSTS,
@@ -268,7 +267,7 @@ class MutualTls(AdminPlans):
         """Why a precondition is not met; empty if it is met."""
         if key == KMS:
             return ", ".join(
-                store.name for store in self.use(AwsKeyStores).all() if store.cluster_id == cluster.cluster_id
+                store.name for store in self.connection.key_stores.all() if store.cluster_id == cluster.cluster_id
             )
         if key == ADMIN:
             with self.connection.console.open(cluster.cluster_id, host) as console:

@@ -25,7 +25,6 @@ from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CLIENT, PASSWORD_SOURCE, set_token
 from hsmctl.base.text_format import counted, lasting, some
 from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.audit_log import OPCODES
@@ -131,7 +130,7 @@ class Assumptions:
             partial(use(AwsAuditLog).streams, cluster.cluster_id, now),
             partial(use(AwsAuditLog).entries, cluster.cluster_id, self._hsms[0], now, now),
             partial(use(AwsCloudTrail).of_operation, "CreateHsm", now - _METRIC_SPAN, now),
-            use(AwsKeyStores).all,
+            self._connection.key_stores.all,
             partial(self._read_network, NetworkKind.SECURITY_GROUPS, SelectBy.BY_ID, cluster.security_group),
             partial(self._read_network, NetworkKind.INTERFACES, SelectBy.BY_ID, cluster.active_hsms[0].eni_id),
             *(

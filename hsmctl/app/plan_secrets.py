@@ -13,6 +13,7 @@ from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.connection import Connection
+from hsmctl.key.planned_tokens import PlannedTokens
 
 _LOGIN_SECONDS = 60.0
 
@@ -49,6 +50,7 @@ class PlanSecrets:
         """What was typed while the plan was made is taken over."""
         self._ask = connection.ask
         self._connection = connection.for_change()
+        self._connection.use(PlannedTokens).use_planned_host(operation.plan)
         self._operation = operation
         self._secrets: dict[Question, StepSecret] = {}
         self.playbook: Playbook = playbook_of(self._connection, operation.plan.noun)

@@ -14,17 +14,17 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Reader
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.uses import Uses
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.client_addresses import address_mismatch, address_problems
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
+from hsmctl.host.kms_user import check_unused_by_kms
 from hsmctl.host.rules.key_place import key_uses
 from hsmctl.host.rules.quorum import QuorumTopic, check_enough_left, disputed, largest
 from hsmctl.host.rules.user import KMS_USER, check_may_touch
@@ -169,27 +169,11 @@ class ChangePreconditions(Service):
         changeable = replace(precondition, what=f"{name} can be changed", holds=True)
         try:
             if name == KMS_USER:
-                self._check_key_store(inputs.cluster_id)
+                check_unused_by_kms(self.connection.key_stores, inputs.cluster_id)
             check_may_touch(name, key_store=None)
         except Denied as error:
             return replace(changeable, holds=False, problem=f"{name} cannot be changed", why=error.why, fix=error.hint)
         return changeable
-
-    def _check_key_store(self, cluster_id: str) -> None:
-        """Refuse changes of KMS's user unless the cluster's key store is disconnected.
-
-        Raises:
-            Denied: a key store uses the user, or the key stores are unknown.
-        """
-        try:
-            stores = self.use(AwsKeyStores).all()
-        except (Denied, Unreachable):
-            check_may_touch(KMS_USER, key_store="")
-            return
-        for store in stores:
-            if store.cluster_id == cluster_id and store.state != "disconnected":
-                fix = Command("kms store disconnect", store.store_id, cluster=None)
-                check_may_touch(KMS_USER, key_store=store.name, fix=fix)
 
 
 def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:

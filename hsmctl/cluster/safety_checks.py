@@ -20,7 +20,6 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules import safety_checks
 from hsmctl.cluster.rules.count_gaps import latest, latest_together, recent
@@ -150,7 +149,7 @@ class SafetyChecks(Service):
                 cluster.cluster_id, _outcome(lambda: self.connection.holds.of(cluster.cluster_id))
             ),
             SafetyCheck.KEY_STORE: lambda: safety_checks.no_key_store(
-                cluster, removal, _outcome(self.use(AwsKeyStores).all)
+                cluster, removal, _outcome(self.connection.key_stores.all)
             ),
             SafetyCheck.COUNTS: lambda: safety_checks.equal_counts(active_ids, samples, self.clock.now()),
             SafetyCheck.MOST_KEYS: lambda: safety_checks.most_keys_remain(cluster, removal, samples, self.clock.now()),

@@ -52,10 +52,10 @@ class PlannedTokens(Service):
         return TokenInputs(name=replica.name, token=CLI_ADDRESS, user=replica.user, client=client).stored_as("on")
 
     def use_planned_host(self, plan: Plan) -> None:
-        """Send the rest of this command through the client host that was named when the plan was made."""
+        """Send the work of this connection through the client host that was named when the plan was made."""
         for step in plan.steps:
             if plan.cluster_id and (client := _named_host(step)):
-                self.connection.named_hosts[plan.cluster_id] = client
+                self.connection.use_host(plan.cluster_id, client)
 
     def title(self, text: str, replica: Replica) -> str:
         """Return the title of a plan, which names a crypto user that was chosen instead of the cluster's own."""

@@ -15,7 +15,6 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.fanout import each_within
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.connection import Service
@@ -34,7 +33,7 @@ class StoreChecks(Service):
 
     def find(self, name: str | None, cluster_id: str | None = None) -> KeyStore:
         """The key store with this name or id, of this cluster, or the only one; raises Conflict otherwise."""
-        store = choose_store(self.use(AwsKeyStores).all(), cluster_id if name is None else name)
+        store = choose_store(self.connection.key_stores.all(), cluster_id if name is None else name)
         if cluster_id not in (None, store.cluster_id):
             why = f"it uses {store.cluster_id}, not {cluster_id}"
             raise Conflict(
@@ -74,7 +73,7 @@ class StoreChecks(Service):
 
     def of_new_store(self, facts: StoreFacts) -> tuple[Precondition, ...]:
         """What account and kmsuser must allow for a new key store."""
-        account = preflight.account_requirements(facts.cluster, self.use(AwsKeyStores).all(), self.plane.clusters())
+        account = preflight.account_requirements(facts.cluster, self.connection.key_stores.all(), self.plane.clusters())
         return (*account, preflight.user_suits(facts))
 
     def trust_anchor(self, cluster: Cluster, path: str) -> tuple[str, Precondition]:

@@ -29,7 +29,6 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Journal
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions, admin_uses
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
@@ -125,7 +124,7 @@ class KeyStores(Service):
             Conflict: a key store has this name.
         """
         check_store_name(name)
-        if taken := [store for store in self.use(AwsKeyStores).all() if store.name == name]:
+        if taken := [store for store in self.connection.key_stores.all() if store.name == name]:
             raise Conflict(
                 f"key store {name} exists", f"it uses {taken[0].cluster_id}", store_command("show", taken[0])
             )
@@ -447,7 +446,7 @@ class KeyStores(Service):
 
     def _find_creation(self, step: Step, _: StepResults) -> StepResults | None:
         wanted = NewStoreInputs.of(step.inputs).name, AdminAccess.of(step.inputs).cluster_id
-        found = (store for store in self.use(AwsKeyStores).all() if (store.name, store.cluster_id) == wanted)
+        found = (store for store in self.connection.key_stores.all() if (store.name, store.cluster_id) == wanted)
         return next((_new_store(store.name, store.store_id) for store in found), None)
 
     def _give_password(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -494,7 +493,7 @@ class KeyStores(Service):
         return {}
 
     def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
-        return None if any(store.store_id == _store_id(step) for store in self.use(AwsKeyStores).all()) else {}
+        return None if any(store.store_id == _store_id(step) for store in self.connection.key_stores.all()) else {}
 
     def _is(self, step: Step, *states: str) -> StepResults | None:
         return {} if self._store(step).state in states else None

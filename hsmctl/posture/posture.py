@@ -24,7 +24,6 @@ from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.backup import shared_with
 from hsmctl.cluster.rules.past_drills import failure_of
@@ -229,7 +228,7 @@ class PostureChecks(Service):
             "trails": records.trails,
             "alarms": records.alarms,
             "copies": self.copies_elsewhere,
-            "stores": self.use(AwsKeyStores).all,
+            "stores": self.connection.key_stores.all,
             "watches": records.watches,
             "backups": self.use(Backups).usable,
             "subnets": vpcs.subnets,

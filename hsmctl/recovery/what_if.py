@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.cluster.backups import Backups
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Service, is_stored
 from hsmctl.net.collect import NetCollector
@@ -44,7 +43,7 @@ class WhatIfs(Service):
         keys = reads.start("the keys", lambda: self._keys(cluster, _KEY_PART * seconds, via, may_prompt=may_prompt))
         unhealthy = reads.start("CloudWatch", lambda: self._unhealthy(cluster))
         backups = reads.start("CloudHSM", lambda: self.use(Backups).usable(cluster.cluster_id))
-        stores = reads.start("KMS", self.use(AwsKeyStores).all)
+        stores = reads.start("KMS", self.connection.key_stores.all)
         clients = self._clients(cluster, reads)
         return LossFacts(
             cluster=cluster,

@@ -23,7 +23,6 @@ from hsmctl.base.settings.clients import client_host_names, has_client_host
 from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.key_availability import KeyAvailability
 from hsmctl.cluster.parked import intended_size
 from hsmctl.cluster.rules.past_drills import PastDrill
@@ -133,7 +132,7 @@ class StatusChecks(Service):
         facts_by_cluster: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
         queries = [
             *(query for cluster in clusters for query in self._queries(cluster, options, metrics, evidence_deadline)),
-            _FactQuery("", "stores", self.use(AwsKeyStores).all),
+            _FactQuery("", "stores", self.connection.key_stores.all),
             _FactQuery("", "operations", self._read_journal),
             _FactQuery("", "drills", self.use(Backups).drills),
             _FactQuery("", "journal_losses", self.connection.operations.lost),

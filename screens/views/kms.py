@@ -30,7 +30,6 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules.key import KmsKey
 from hsmctl.kms.rules.key_list import KmsKeyEntry, KmsKeyList
@@ -236,7 +235,7 @@ class KmsScreen(BaseScreen):
         """Read and show the key stores before the keys, which take longer and need more rights."""
         connection = self.session.connection
         epoch = self.session.epoch
-        self._stores = await call(lambda: connection.use(AwsKeyStores).all(), seconds=SECONDS)
+        self._stores = await call(lambda: connection.key_stores.all(), seconds=SECONDS)
         for cluster in self.session.fleet.clusters or ():
             self.session.share(cluster, epoch, stores=Ok(self._stores))
         self._fill(self.own.value)

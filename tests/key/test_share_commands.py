@@ -12,8 +12,10 @@ from support.command_run import hsmctl
 from support.host.memory_clients import MemoryConsoles
 from support.world import CLUSTER, HSMS, World, aws_context
 
+from hsmctl.app.plan_secrets import PlanSecrets
 from hsmctl.aws.cluster import HsmState
-from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.errors import ExitCode, HsmctlError, Unreachable
+from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
@@ -170,7 +172,8 @@ def test_a_degraded_hsm_does_not_stand_in_for_one_that_is_not_connected(tmp_path
     assert "connected to 2" in hsmctl(world, "key", "share", LABEL, "--with", "bob", folder=tmp_path).err
 
 
-def test_a_resumed_change_stays_on_the_named_host(tmp_path: Path) -> None:
+def interrupted_on_app2(tmp_path: Path) -> tuple[World, Context, str]:
+    """Return the world, context and id of a change with `--client app2`, a host that has stopped since."""
     world = cluster()
     world.consoles = MemoryConsoles(world.consoles.cluster, "app1", "app2")
     context = replace(
@@ -181,4 +184,19 @@ def test_a_resumed_change_stays_on_the_named_host(tmp_path: Path) -> None:
     del world.journal.written[-2:]  # as if it was killed in its step
     (operation,) = run("operation", "list", "-o", "name").out.split()
     world.consoles.cluster.down["app2"] = Unreachable("app2", "no answer")
-    assert "app2: no answer" in run("operation", "resume", operation).err
+    return world, context, operation
+
+
+def test_a_resumed_change_stays_on_the_named_host(tmp_path: Path) -> None:
+    world, context, operation = interrupted_on_app2(tmp_path)
+    assert "app2: no answer" in hsmctl(world, "operation", "resume", operation, context=context, folder=tmp_path).err
+
+
+def test_the_terminal_ui_uses_the_named_host_for_that_change_alone(tmp_path: Path) -> None:
+    world, context, operation = interrupted_on_app2(tmp_path)
+    connection = world.hsmctl(context, folder=tmp_path)
+    connection.console.speaker(CLUSTER)  # the screens have used a host before
+    playbook = PlanSecrets(connection, connection.operations.open_one(operation)).playbook
+    with pytest.raises(HsmctlError, match="app2: no answer"):
+        list(connection.operations.resume(operation, playbook, confirmed=True))
+    assert connection.console.speaker(CLUSTER) == "app1"

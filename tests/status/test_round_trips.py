@@ -10,7 +10,6 @@ from support.status.timeline_world import logged
 from support.world import CLUSTER, HSMS, World
 from support.world_faults import healthy
 
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 
 
@@ -46,7 +45,7 @@ class TwoRounds(World):
     def stand_in(self, connection):
         super().stand_in(connection)
         self.second.of(connection.outside[AwsMetrics], "samples")
-        self.second.of(connection.outside[AwsKeyStores], "all")
+        self.second.of(connection.key_stores, "all")
 
 
 @pytest.mark.parametrize(

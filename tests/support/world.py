@@ -49,7 +49,6 @@ from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
@@ -253,6 +252,7 @@ class World:
         connection.clock, connection.aws, connection.tokens = self.clock, self.aws, self.tokens
         connection.consoles, connection.clients = self.consoles, self.clients
         connection.journal, connection.history, connection.initializations = self.journal, self.history, self.ceremonies
+        connection.key_stores = FakeKeyStores(self.estate)
         connection.holds = FakeHolds(self.estate)
         connection.lab_connection = lambda: connection
         self.estate.now = self.clock.now
@@ -262,7 +262,6 @@ class World:
             HardwareRoots: SimpleNamespace(verifier=lambda _: FakeHardware()),
             CertificateChecker: WordCertificates(),
             FileCustomerCa: FakeCa(self.estate),
-            AwsKeyStores: FakeKeyStores(self.estate),
             AwsMetrics: FakeMetrics(self.estate),
             AwsCloudTrail: self.trail,
             iam_trail: self.trail,

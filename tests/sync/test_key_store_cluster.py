@@ -9,10 +9,15 @@ from dataclasses import replace
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from support.cluster.plan_world import STORE
 from support.healthy.shaped_world import ShapedWorld
 from support.healthy.shapes import SHAPES
+from support.world import CLUSTER
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import Denied, ExitCode
+from hsmctl.base.secret import Secret
+from hsmctl.token.login import Login
+from hsmctl.token.rules.replica import Replica
 
 ONLY_KMS = SHAPES["only-key-store"]
 
@@ -77,3 +82,37 @@ def test_a_manifest_asks_for_a_crypto_user_to_be_created(world, tmp_path):
         rsa.generate_private_key(65537, 2048).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     )
     assert "hsmctl user create" in world.run("recovery", "manifest", "--sign", str(key)).err
+
+
+@pytest.mark.parametrize(("stores", "advice"), [((STORE,), "kms store repair"), ((), "user unlock kmsuser")])
+def test_the_audit_unlocks_kmsuser_with_a_command_that_is_allowed(world, stores, advice):
+    world.estate.stores = stores
+    world.contents.each(lambda users: users.update(kmsuser=replace(users["kmsuser"], failures=5)))
+    assert f"hsmctl {advice}" in world.run("posture", "check", "--rule", "US-05").out
+
+
+def pass_login_gate(world: ShapedWorld, user: str) -> None:
+    connection = world.hsmctl(world.context, folder=world.folder)
+    gate = connection.login_gate(connection.breaker)
+    with gate(Replica.implied(CLUSTER), Login(user, Secret("the first one")), world.clock.monotonic() + 60):
+        pass
+
+
+@pytest.mark.parametrize("state", ["connected", "connecting", "failed"])
+def test_kmsuser_does_not_log_in_while_kms_may_use_it(world, state):
+    world.estate.stores = (replace(STORE, state=state),)
+    with pytest.raises(Denied, match="KMS uses it"):
+        pass_login_gate(world, "KmsUser")
+
+
+@pytest.mark.parametrize("change", [{"state": "disconnected"}, {"cluster_id": "cluster-another2345"}])
+def test_kmsuser_logs_in_if_no_key_store_uses_it(world, change):
+    world.estate.stores = (replace(STORE, **change),)
+    pass_login_gate(world, "kmsuser")
+
+
+def test_unknown_key_stores_stop_only_the_login_of_kmsuser(world):
+    world.estate.stores_error = Denied("kms:DescribeCustomKeyStores")
+    pass_login_gate(world, "billing")
+    with pytest.raises(Denied, match="KMS may be using it"):
+        pass_login_gate(world, "kmsuser")

@@ -16,7 +16,6 @@ from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.time_options import TimeOption
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.kms.commands.options import admin_access, store_argument
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules.key_list import Backing, KmsKeyEntry, KmsKeyList
@@ -40,7 +39,7 @@ def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compa
     if one and compare:
         found = use(KmsKeyReader).compare(one, admin_access(reach, one.cluster_id))
     else:
-        found = use(KmsKeyReader).list((one,) if one else use(AwsKeyStores).all(), imported=one is None)
+        found = use(KmsKeyReader).list((one,) if one else session.connection.key_stores.all(), imported=one is None)
     partial = found.unknown or any(entry.backing is Backing.UNKNOWN for entry in found.entries)
     if any(each.problem for each in found.entries):
         code = ExitCode.NO

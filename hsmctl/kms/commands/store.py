@@ -18,7 +18,6 @@ from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.kms.commands.options import ca_option, client_option, store_argument
 from hsmctl.kms.rules.store import FAILED, cause, next_command
 from hsmctl.kms.store_checks import StoreChecks
@@ -86,9 +85,7 @@ def list_stores(session: Session, only_cluster: str | None) -> int:
     Exit 1 if a key store has failed.
     """
     connection = session.connection
-    rows = tuple(
-        _row(store) for store in connection.use(AwsKeyStores).all() if only_cluster in (None, store.cluster_id)
-    )
+    rows = tuple(_row(store) for store in connection.key_stores.all() if only_cluster in (None, store.cluster_id))
     code = ExitCode.NO if any(row.state == FAILED for row in rows) else ExitCode.OK
     return session.show(LIST, rows, region=connection.aws.plane.region, code=code)
 

@@ -10,12 +10,13 @@ from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic, approvers, disputed, largest
-from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, HsmUser, Role
+from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, KMS_USER, HsmUser, Role
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.user_findings import kms_user_repair
 
 _FIRST_TYPE = "hsm1.medium"
 _GUARDED = (QuorumTopic.USER, QuorumTopic.QUORUM)
@@ -146,7 +147,7 @@ def second_factor(report: CoverageReport, _: ClusterFacts) -> Iterator[Observati
     return or_kept(without, f"all {len(found)} admins have MFA")
 
 
-def locked(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
+def locked(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """US-05."""
     if report.evidence.users is None:
         return iter((_unread(report),))
@@ -155,7 +156,7 @@ def locked(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
         broken(
             told[user.name] if user.locked != "true" and user.name in told else f"user {user.name} is locked",
             about=user.name,
-            fix=_as_admin(Command("user unlock", user.name, cluster=SAME_CLUSTER), report, f"unlock-{user.name}"),
+            fix=_as_admin(_unlock_command(user, facts), report, f"unlock-{user.name}"),
         )
         for user in report.evidence.users
         if user.locked in ("true", "inconsistent")
@@ -165,12 +166,26 @@ def locked(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
     return or_kept((*found, *doubts), f"none of {len(report.evidence.users)} users is locked")
 
 
+def _unlock_command(user: HsmUser, facts: ClusterFacts) -> Command:
+    """Return the command that unlocks a user; KMS must get the new password of its own."""
+    if user.name == KMS_USER and _may_have_key_store(facts):
+        return kms_user_repair(facts.cluster.cluster_id)
+    return Command("user unlock", user.name, cluster=SAME_CLUSTER)
+
+
+def _may_have_key_store(facts: ClusterFacts) -> bool:
+    status_facts = facts.status.value.facts if isinstance(facts.status, Ok) else None
+    if status_facts is None or not isinstance(status_facts.stores, Ok):
+        return True
+    return any(store.cluster_id == facts.cluster.cluster_id for store in status_facts.stores.value)
+
+
 def crypto_users(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
     """US-06."""
     if report.evidence.users is None:
         yield _unread(report)
         return
-    names = [user.name for user in report.evidence.users if user.role == Role.CRYPTO_USER and user.name != "kmsuser"]
+    names = [user.name for user in report.evidence.users if user.role == Role.CRYPTO_USER and user.name != KMS_USER]
     if len(names) == 1:
         yield broken(f"{names[0]} is the only crypto user", fix=_new_user(report, Role.CRYPTO_USER))
     else:

@@ -21,8 +21,8 @@ from support.schema_check import validate
 from support.world import ACCOUNT, CLUSTER, NOW, REGION, World, lab_context, three_hsms, with_clients
 
 from hsmctl.aws.cluster import Certificates
+from hsmctl.aws.key_store_listing import AwsKeyStores
 from hsmctl.base.secret import Secret
-from hsmctl.cluster.io.key_stores import AwsKeyStores
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.kms.io.keys import AwsKmsKeys
@@ -137,9 +137,8 @@ class KmsWorld(World):
             describe_route_tables=lambda **_: {"RouteTables": self.routes},
         )
         real = with_clients(lambda service, _: ec2 if service == "ec2" else self.client)
-        connection.outside |= {
-            kind: kind(real) for kind in (AwsStoreChanges, AwsKmsKeys, AwsStoreNetwork, AwsKeyStores)
-        }
+        connection.outside |= {kind: kind(real) for kind in (AwsStoreChanges, AwsKmsKeys, AwsStoreNetwork)}
+        connection.key_stores = AwsKeyStores(lambda: real.aws)
         connection.outside[AwsClusterPlacement] = self.placement
 
     def run(self, line, code=0):

@@ -178,17 +178,21 @@ def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[s
     return locks
 
 
+def kms_user_repair(cluster_id: str) -> Command:
+    """Return the command that repairs kmsuser; the `user` commands refuse it while a key store uses it."""
+    return Command(
+        "kms store repair", cluster=cluster_id, options={"--new-password": True, "--allow-outage": Blank("REASON")}
+    )
+
+
 def _repairs(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep]:
     cluster_id = evidence.cluster_id
     name = user.name
     troubles = set(user.troubles)
     repair = Command("user repair", name, cluster=cluster_id)
     if name == KMS_USER and troubles <= {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE, Trouble.COVERAGE}:
-        command = Command(
-            "kms store repair", cluster=cluster_id, options={"--new-password": True, "--allow-outage": Blank("REASON")}
-        )
         says = "Its keys cannot be used until it is connected again."
-        yield NextStep(StepAction.REPAIR, "Repair the key store", says, command)
+        yield NextStep(StepAction.REPAIR, "Repair the key store", says, kms_user_repair(cluster_id))
         yield NextStep(StepAction.REPAIR, "Repair the user", "Only if the cluster has no key store.", repair)
     elif Trouble.ROLE in troubles:
         roles = [Role.CRYPTO_USER]

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.errors import translated
 from hsmctl.aws.key_store import KeyStore
-from hsmctl.connection import Service
+
+if TYPE_CHECKING:
+    from hsmctl.aws.session import Aws
 
 
-class AwsKeyStores(Service):
+class AwsKeyStores:
     """KMS custom key stores of the account in this region."""
+
+    def __init__(self, aws: Callable[[], Aws]) -> None:
+        self._aws = aws
 
     def all(self) -> tuple[KeyStore, ...]:
         """All key stores that use a CloudHSM cluster; external key stores are left out.
@@ -23,7 +29,7 @@ class AwsKeyStores(Service):
         request: dict[str, Any] = {}
         with translated("kms:DescribeCustomKeyStores"):
             while True:
-                answer = self.aws.client("kms").describe_custom_key_stores(**request)
+                answer = self._aws().client("kms").describe_custom_key_stores(**request)
                 stores += [_store(raw) for raw in answer["CustomKeyStores"] if raw.get("CloudHsmClusterId")]
                 if not answer.get("Truncated"):
                     return tuple(stores)

@@ -1,0 +1,34 @@
+"""Keeps logins and changes away from kmsuser while KMS may use it: five wrong passwords would lock KMS out."""
+
+from __future__ import annotations
+
+from hsmctl.aws.key_store_listing import AwsKeyStores
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Denied, Unreachable
+from hsmctl.host.rules.user import KMS_USER, check_may_touch
+
+
+def check_unused_by_kms(key_stores: AwsKeyStores, cluster_id: str) -> None:
+    """Refuse work with kmsuser unless the cluster's key store, if it has one, is disconnected.
+
+    Raises:
+        Denied: a key store uses the user, or the key stores are unknown.
+    """
+    try:
+        stores = key_stores.all()
+    except (Denied, Unreachable):
+        check_may_touch(KMS_USER, key_store="")
+        return
+    for store in stores:
+        if store.cluster_id == cluster_id and store.state != "disconnected":
+            fix = Command("kms store disconnect", store.store_id, cluster=None)
+            check_may_touch(KMS_USER, key_store=store.name, fix=fix)
+
+
+def check_kms_user_may_log_in(key_stores: AwsKeyStores, cluster_id: str) -> None:
+    """Refuse a login as `check_unused_by_kms` does, with advice that causes no outage."""
+    try:
+        check_unused_by_kms(key_stores, cluster_id)
+    except Denied as error:
+        fix = f"do not name {KMS_USER} in --user or in the settings user and crypto_users; checks count its keys"
+        raise Denied(f"did not log in as {KMS_USER}", error.why, fix) from error
