@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from threading import Event
 
@@ -41,7 +42,8 @@ def test_files_complete_through_folders_and_hide_what_is_hidden(tmp_path: Path) 
 
 async def test_a_field_completes_keys_seen_files_and_ids(tmp_path: Path) -> None:
     (tmp_path / "message.bin").touch()
-    async with _at_keys(World([aes("kek"), aes("tls-1"), aes("tls-2")])) as stage:
+    wrappers = [replace(aes(label), attributes=frozenset({"wrap", "unwrap"})) for label in ("tls-1", "tls-2")]
+    async with _at_keys(World([aes("kek", extractable=True), *wrappers])) as stage:
         await stage.enter("wrap")
         by = await _focus(stage, "by")
         await stage.pilot.press(*"tls")

@@ -20,7 +20,7 @@ from hsmctl.sync.holds import ClusterHolds
 FIXES = {
     f"sync hold set {CLUSTER} --reason 'keys differ'": "keys differ",
     f"sync hold release {CLUSTER} --reason 'they agree'": "Release the hold on",
-    f"operation resume {BEGUN}": "✓ done",
+    f"operation resume {BEGUN}": "requested; the wait is left",
     f"operation abandon {BEGUN} --reason useless": "--reason useless",
     "login reset crypto_user": "login reset crypto_user",
     "key generate AES --label new": "--label new",

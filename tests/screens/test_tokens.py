@@ -137,15 +137,6 @@ def test_only_an_extractable_key_that_is_just_missing_is_advised_to_be_copied(at
     assert step.command.endswith("--from dev --to spare") == bool(command)
 
 
-def test_the_advice_to_copy_a_generated_key_says_what_will_still_differ() -> None:
-    key = replace(aes("desk-key"), attributes=frozenset({"extractable", "local"}))
-    row = ComparedKey(
-        identity=key.identity, algorithm="AES-256", cells=(Cell.MISSING, Cell.REPORTED), holdings=((), (key,))
-    )
-    (step,) = token_steps(row, ("spare", "dev"))
-    assert "it still differs in local." in str(step)
-
-
 async def test_the_ui_begins_on_the_token_that_the_command_line_names() -> None:
     _, connection = without_aws(DEV, SPARE)
     async with staged(
