@@ -294,13 +294,15 @@ class _FormRun:
             if answer.plan is None:
                 self._finish(answer, form_window.filled)
                 return
-            if await self._confirm(answer.plan, form_window.filled):
+            if await self._confirm(
+                answer.plan, form_window.filled, layout({**self.filled, **form_window.entered}).shown
+            ):
                 return
             typed = form_window.entered
             at_once = False
             refused = None
 
-    async def _confirm(self, plan: Plan, values: FieldValues) -> bool:
+    async def _confirm(self, plan: Plan, values: FieldValues, fields: Sequence[Field] = ()) -> bool:
         line = shell_line(self.form, values, context_options(self.session.connection.context))
         again = partial(self._plan_again, values)
 
@@ -311,7 +313,9 @@ class _FormRun:
                 self.screen.table.select_returned(partial(self._returned_ids, len(self.session.fleet.runs)))
 
         try:
-            return await confirm_and_apply(self.screen, self.window, again, line, made=plan, before=before)
+            return await confirm_and_apply(
+                self.screen, self.window, again, line, made=plan, fields=fields, before=before
+            )
         finally:
             self.settings.drop()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Collection, Coroutine, Mapping
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow
     from textual.worker import Worker
 
+    from hsmctl.app.form_fields import Field
     from hsmctl.base.secret import Secret
 
 PLAN_SECONDS = 300.0
@@ -84,12 +85,14 @@ async def confirm_and_apply(
     command: str = "",
     *,
     made: Plan | None = None,
+    fields: Sequence[Field] = (),
     before: Callable[[], None] | None = None,
 ) -> bool:
     """Make a plan with warnings about other activity, ask for confirmation, and apply it.
 
     `make` is called again after a fix; `made` is its first result, if that is known. `command` is the shell command
-    that makes the plan. `before` runs between the confirmation and the first step. Returns whether it was confirmed.
+    that makes the plan, and `fields` are those of its form. `before` runs between the confirmation and the first step.
+    Returns whether it was confirmed.
     """
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 
@@ -104,7 +107,9 @@ async def confirm_and_apply(
         if offer:
             actions = PlanActions(accept=review.accept, run_fix=review.run_fix, check_again=partial(review.offer, make))
             where = context_name(session)
-            confirmed = await window.ask(ConfirmWindow(offer, where=where, command=command, actions=actions))
+            confirmed = await window.ask(
+                ConfirmWindow(offer, where=where, command=command, fields=fields, actions=actions)
+            )
     except HsmctlError as error:
         screen.warn(error_text(error))
         return False

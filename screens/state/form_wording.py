@@ -37,6 +37,13 @@ def with_fields_named(form: Form) -> Form:
     return replace(form, help=_name_fields(form.help, form), fields=tuple(fields))
 
 
+def back_to_form(part: str, fields: Sequence[Field]) -> str:
+    """Return a part of a plan's advice; for a `config set` that its form can do, the way to those fields."""
+    if setters := _fields_set_by(part, fields):
+        return "press esc and " + " and ".join(map(_instruction, setters))
+    return part
+
+
 def _name_fields(text: str, form: Form, *, is_advice: bool = False) -> str:
     reworded = ""
     for part in parts_of(text):
@@ -53,7 +60,7 @@ def _name_fields(text: str, form: Form, *, is_advice: bool = False) -> str:
     return reworded
 
 
-def _fields_set_by(advice: Advice, fields: Sequence[Field]) -> list[Field]:
+def _fields_set_by(advice: str, fields: Sequence[Field]) -> list[Field]:
     """Return the fields that do all that a `config set` does; none for any other command."""
     if not isinstance(advice, Command) or advice.verb != "config set":
         return []

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
+from hsmctl.screens.state.form_wording import back_to_form
 from hsmctl.screens.state.shell_commands import for_shell
 
+from hsmctl.app.form_fields import Field
 from hsmctl.base.command import Advice, OptionAdvice, for_cluster, joined, parts_of
 from hsmctl.base.settings import Context
 from hsmctl.change.rules.plan import Plan, Precondition
@@ -37,6 +40,7 @@ class PlanWording:
     cluster_id: str = ""
     cluster_name: str = ""
     context: Context | None = None
+    form_fields: Sequence[Field] = ()
 
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps and warnings reworded."""
@@ -46,7 +50,7 @@ class PlanWording:
 
     def check(self, check: Precondition) -> Precondition:
         """Return the check, reworded."""
-        fix = self._advice(check.fix)
+        fix = self._advice(joined("", (back_to_form(part, self.form_fields) for part in parts_of(check.fix))))
         what = self.named(check.what)
         problem = self.named(check.problem)
         return replace(check, what=what, problem=problem, why=self.named(check.why), fix=fix)

@@ -50,6 +50,7 @@ from hsmctl.change.rules.plan_summary import summarize_plan
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.base_app import BaseApp
 
+    from hsmctl.app.form_fields import Field
     from hsmctl.app.plan_secrets import Question, Refusal
 
 
@@ -143,12 +144,13 @@ class ConfirmWindow(Window[Plan | None]):
         *,
         where: str = "",
         command: str = "",
+        fields: Sequence[Field] = (),
         actions: PlanActions | None = None,
     ) -> None:
         """Prepare the window; `target` is the id of what the plan changes, by default the plan's own.
 
         `done` are the numbers of steps that are already done, if the plan is resumed. `where` is the context,
-        and `command` the shell command that makes the plan.
+        `command` the shell command that makes the plan, and `fields` those of the form that escape returns to.
         """
         super().__init__()
         if isinstance(offer, Plan):
@@ -158,6 +160,7 @@ class ConfirmWindow(Window[Plan | None]):
         self._done = done
         self._where = where
         self._command = command
+        self._form_fields = fields
         self._actions = actions
         self._updates_clients = True
         self._texts: dict[str, str] = {}
@@ -173,7 +176,9 @@ class ConfirmWindow(Window[Plan | None]):
         if self._offer.without_clients and not self._updates_clients:
             plan = self._offer.without_clients
         self._plan = plan
-        self._wording = PlanWording(plan.cluster_id or "", self._offer.cluster_name, self._offer.context)
+        self._wording = PlanWording(
+            plan.cluster_id or "", self._offer.cluster_name, self._offer.context, self._form_fields
+        )
         self._deleted_name = deleted_name(plan, self._done, self._target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()
         self._asked_text = self._deleted_name
@@ -247,8 +252,12 @@ class ConfirmWindow(Window[Plan | None]):
 
     def _steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
         done = self._done
-        yield _part(lambda _: [plan_text.heading("What happens")])
         rows = numbered_rows(plan)
+        heading = plan_text.heading("What happens")
+        numbers = {row.number for row in rows}
+        if rows and len(numbers) < max(numbers):
+            heading = (*heading, (f"  only {len(numbers)} of a new cluster's steps are needed now", TextRole.MUTED))
+        yield _part(lambda _: [heading])
         labels = plan_text.number_labels(rows)
         for is_final, group in groupby(rows, lambda row: plan_text.is_final(row, done)):
             lines = partial(plan_text.step_lines, list(group), labels, done=done)

@@ -14,9 +14,11 @@ from support.world import ZONES, World, three_hsms
 
 from hsmctl.app.forms import form
 from hsmctl.base.settings.loader import read
-from hsmctl.change.rules.operation import operations
+from hsmctl.change.rules.operation import StepState, operations
 from hsmctl.change.rules.plan import Effect, Precondition, Step
+from hsmctl.change.rules.plan_rows import plan_rows, row_state
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 
 
 def addition(zones):
@@ -28,6 +30,12 @@ def test_the_text_joins_a_request_and_its_wait_and_json_does_not():
     assert f"2 create an HSM in {ZONES[1]} (usually 6 min)" in hsmctl(World(), *line).out
     assert "4 wait until" in hsmctl(World(), *line, "-o", "wide").out
     assert len(hsmctl(World(), *line, "-o", "json").document["data"]["steps"]) == 4
+
+
+def test_the_first_hsm_of_a_restore_is_one_row_with_both_its_waits():
+    steps = (*addition(ZONES[:1]).steps, wait_cluster_step("active"))
+    assert [row.step_numbers for row in plan_rows(steps)] == [(1, 2, 3)]
+    assert row_state([StepState.DONE, StepState.FAILED, StepState.PLANNED]) is StepState.FAILED
 
 
 def test_a_new_cluster_is_counted_in_the_ten_steps_of_its_view(tmp_path):

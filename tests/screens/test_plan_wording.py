@@ -10,8 +10,10 @@ from hsmctl.screens.widgets.plan_text import step_lines
 from support.screens.stage import staged
 from support.world import CLUSTER, World
 
+from hsmctl.app.form_fields import Field
 from hsmctl.base.command import Command, OptionAdvice, waive
 from hsmctl.base.settings import Context
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.change.rules.plan import Effect, Precondition, Step
 from hsmctl.change.rules.plan_rows import plan_rows
 
@@ -70,3 +72,10 @@ async def test_a_plan_has_the_name_of_its_cluster_unless_two_have_it(tmp_path, o
 def test_advice_names_the_context():
     check = Precondition(what="", holds=False, fix=Command("sync check", cluster=CLUSTER))
     assert "--context prod" in replace(WORDING, context=Context(name="prod")).check(check).fix
+
+
+def test_a_setting_is_advised_only_if_the_form_has_no_field_for_it():
+    check = Precondition(what="", holds=False, fix=ADD_CLIENT)
+    with_form = replace(WORDING, form_fields=[Field(name="host", label="Host", setting="clients.*.host")])
+    assert with_form.check(check).fix == 'add a client host: press esc and fill in "Host"'
+    assert "config set" in WORDING.check(check).fix

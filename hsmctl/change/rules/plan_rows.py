@@ -43,7 +43,7 @@ def plan_rows(steps: Sequence[Step]) -> list[PlanRow]:
             rows.append(PlanRow(len(rows) + 1, step, (number,)))
         else:
             rows[index] = _with_wait(rows[index], number, step)
-        follows_change = step.effect is not Effect.WAIT
+        follows_change = rows[-1].step.effect is not Effect.WAIT
     return rows
 
 
@@ -51,7 +51,8 @@ def row_state(states: Sequence[StepState]) -> StepState:
     """Combine the states of a row's steps; the result of a request is not known before its wait has ended."""
     if states[0] is not StepState.DONE:
         return states[0]
-    return StepState.UNCERTAIN if states[-1] is StepState.PLANNED else states[-1]
+    open_state = next((state for state in states if state is not StepState.DONE), StepState.DONE)
+    return StepState.UNCERTAIN if open_state is StepState.PLANNED else open_state
 
 
 def _with_wait(row: PlanRow, number: int, wait: Step) -> PlanRow:
