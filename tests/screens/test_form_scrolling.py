@@ -23,8 +23,8 @@ async def test_a_long_command_line_scrolls_to_its_end_and_leaves_the_field_in_si
     reason = Field(name="reason", label="Reason", option="--reason")
     form = Form(path=("key", "delete"), title="Delete", help="", fields=(reason,), changes=True, plans=True)
     async with opened() as stage:
-        typed = {"reason": ("unused " * 150,)}
+        typed = {"reason": ("unused " * 250,)}
         stage.app.push_screen(FormWindow(form, {}, lambda _: FormAnswer(), typed=typed))
         await stage.sees("Reason", "$ hsmctl key delete", "pgdn scrolls down")
-        await stage.press("pagedown")
+        await stage.press("pagedown", "pagedown", "pagedown")
         await stage.sees("Reason", "'", "pgup scrolls up")
