@@ -31,4 +31,4 @@ def check_kms_user_may_log_in(key_stores: AwsKeyStores, cluster_id: str) -> None
         check_unused_by_kms(key_stores, cluster_id)
     except Denied as error:
         fix = f"do not name {KMS_USER} in --user or in the settings user and crypto_users; checks count its keys"
-        raise Denied(f"did not log in as {KMS_USER}", error.why, fix) from error
+        raise Denied(error.what, error.why, fix) from error

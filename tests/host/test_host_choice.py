@@ -19,7 +19,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.host.host_choice import HostChoice, HostSearch
-from hsmctl.host.rules.skipped_hosts import Overtaken, skipped_host
+from hsmctl.host.rules.skipped_hosts import HostDown, Overtaken, skipped_host
 from hsmctl.host.rules.user import Role
 from hsmctl.host.skip_notices import SkipNotices
 from hsmctl.state.recall import recall_if_readable
@@ -119,7 +119,8 @@ def test_a_stopped_host_is_named_and_raises_no_alarm(world):
 @pytest.mark.parametrize(
     ("error", "code"),
     [
-        (Unreachable("app1", "connection refused"), ExitCode.OK),
+        (HostDown("app1", "connection refused"), ExitCode.OK),
+        (Unreachable("app1", "it trusts another CA"), ExitCode.PARTIAL),
         (Overtaken("no answer within 6 s"), ExitCode.OK),
         (Denied("app1", "the host key has changed"), ExitCode.PARTIAL),
     ],

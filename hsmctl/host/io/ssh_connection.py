@@ -30,11 +30,12 @@ from hsmctl.host.io.ssh_host_key import check_host_key, command_lines, known_lin
 from hsmctl.host.io.ssh_login import log_in
 from hsmctl.host.io.ssh_transport import SshTransport, closing_at
 from hsmctl.host.rules.probe import ConnectionFailure
+from hsmctl.host.rules.skipped_hosts import HostDown
 
 _GRACE_SECONDS = 2.0
 
 
-class ProxyFailed(Unreachable):
+class ProxyFailed(HostDown):
     """A ProxyCommand gave no connection to an SSH server."""
 
 
@@ -260,7 +261,7 @@ def _through_jump_host(jump_host: SshTransport, settings: SshSettings, deadline:
     seconds = settings.connect_timeout or CONNECT_SECONDS
     channel = jump_host.open_tcp(settings.hostname, settings.port, min(deadline, time.monotonic() + seconds))
     if isinstance(channel, ConnectionFailure):
-        raise Unreachable(f"{settings.alias} cannot be reached through its jump host", channel.detail, _hint(settings))
+        raise HostDown(f"{settings.alias} cannot be reached through its jump host", channel.detail, _hint(settings))
     return channel
 
 
@@ -304,7 +305,7 @@ def _as_unreachable(settings: SshSettings, proxy: ProxyCommand | None) -> Iterat
         why = complaint or getattr(error, "strerror", None) or str(error) or type(error).__name__
         if proxy:
             raise ProxyFailed(what, why, _hint(settings)) from error
-        raise Unreachable(what, why, _hint(settings)) from error
+        raise HostDown(what, why, _hint(settings)) from error
 
 
 def _hint(settings: SshSettings) -> str:

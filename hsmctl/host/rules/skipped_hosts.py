@@ -9,6 +9,10 @@ from hsmctl.host.rules.serving import NotServing, SkippedHost, configure_command
 from hsmctl.token.rules.agent_host import Unprepared
 
 
+class HostDown(Unreachable):
+    """No SSH connection to a host came about, as when its instance is stopped."""
+
+
 class Overtaken(TimedOut):
     """A host was still silent when another had connected. It may only be slow."""
 
@@ -40,6 +44,6 @@ def skipped_host(
         name=name,
         says=f"{name} could not be asked ({error})",
         is_broken=is_broken,
-        may_be_stopped=isinstance(error, Unreachable) and not is_unprepared,
+        may_be_stopped=isinstance(error, HostDown),
         fix=error.hint or fix,
     )

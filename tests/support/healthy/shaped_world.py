@@ -24,6 +24,7 @@ from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.loader import read
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec
 
 SECOND_CLUSTER = "cluster-b2b3c4d5e6f"
@@ -91,7 +92,7 @@ class ShapedWorld(World):
             self._park()
         self.plane.stuck = True
         if shape.stopped_host:
-            error = Unreachable(shape.stopped_host, "timed out")
+            error = HostDown(shape.stopped_host, "timed out")
             self.contents.down[shape.stopped_host] = self.clients.errors[shape.stopped_host] = error
         if shape.is_viewer:
             self.account.iam_error = Denied("iam:GetAccountAuthorizationDetails", "not authorized")
