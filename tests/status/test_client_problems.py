@@ -6,11 +6,12 @@ from datetime import timedelta
 import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import PointedConsoles
+from support.initialization.certificates import root
 from support.state.remembered import memory_of, said
-from support.world import CLUSTER, HSMS, NOW, three_hsms
+from support.world import CLUSTER, HSMS, NOW, customer_ca, three_hsms
 from support.world_faults import FAULTS, healthy
 
-from hsmctl.aws.cluster import ClusterState, HsmState
+from hsmctl.aws.cluster import Certificates, ClusterState, HsmState
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Failed, Ok
@@ -294,6 +295,18 @@ def test_a_host_that_cannot_connect_is_not_hidden_by_the_next():
     assert status.code == 6
     assert "next: hsmctl client check app1" in status.out
     assert "next: hsmctl client check app1" in typed("sync check").out
+
+
+def test_a_host_that_was_skipped_for_its_ca_is_a_problem_until_it_connects():
+    world, typed = stranded()
+    certificates = Certificates(cluster=customer_ca())
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], certificates=certificates)
+    world.consoles.cluster.trusted_cas["app1"] = root("other", NOW).pem
+    typed("sync check")
+    assert "app1 did not connect to the HSMs" in typed("status --no-reach").out
+    world.consoles.cluster.trusted_cas.clear()
+    typed("sync check")
+    assert "app1 did not connect to the HSMs" not in typed("status --no-reach").out
 
 
 OTHER = "cluster-c2c3c4c5c6c"

@@ -17,6 +17,7 @@ from support.healthy.shaped_world import ShapedWorld
 from support.healthy.shapes import PAIRS, SHAPES, Shape
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.posture.rules.judge import EVERY_RULE
 
 SHORT_FORM = (*SHAPES, "no-host+second-cluster", "parked-by-aws-cli+joining-hsm", "parked-by-hsmctl+new-state-folder")
@@ -50,6 +51,23 @@ def test_a_healthy_cluster_is_green_stays_green_and_is_not_blind(shape: Shape, t
     for check in add_fault(world):
         ran = run_check(world, check)
         assert ran.code != ExitCode.OK, f"{check} is blind\n{ran.out}{ran.err}"
+
+
+class StoppedHosts:
+    """Stands in for client hosts to which no SSH connection comes about."""
+
+    def connect(self, name: str, deadline: float, **_: object) -> None:
+        raise HostDown(name, "timed out")
+
+    def probe(self, *_: object) -> None:
+        pytest.fail("a stopped host cannot probe")
+
+
+def test_a_probe_from_a_stopped_host_leaves_the_status_green(tmp_path: Path) -> None:
+    world = ShapedWorld(SHAPES["stopped-host"], tmp_path)
+    world.prober = StoppedHosts()
+    assert world.run("net", "probe", "--client", "app1").code == ExitCode.UNKNOWN
+    assert world.run("status").code == ExitCode.OK
 
 
 def reach_green(world: ShapedWorld, check: str) -> int:

@@ -10,9 +10,10 @@ from contextlib import suppress
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.certificate_signatures import is_issued_by
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.base.errors import Conflict, Denied
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.rules.client_check import ClientConfiguration
+from hsmctl.host.rules.skipped_hosts import WrongCa
 
 
 def read_trusted_ca(files: HostFiles, configuration: ClientConfiguration, cluster_id: str) -> str:
@@ -28,7 +29,7 @@ def check_trusted_ca(host: str, pem: str, cluster: Cluster) -> None:
     """Refuse a client whose CA file has only certificates that did not issue the cluster's.
 
     Raises:
-        Unreachable: it cannot connect to the cluster, so whatever answers it is another one.
+        WrongCa: it cannot connect to the cluster, so whatever answers it is another one.
     """
     if not pem or not cluster.certificates.cluster:
         return
@@ -40,7 +41,7 @@ def check_trusted_ca(host: str, pem: str, cluster: Cluster) -> None:
     except ValueError:  # the client reports a damaged file itself
         return
     if not any(is_issued_by(issued, authority) for authority in authorities):
-        raise Unreachable(
+        raise WrongCa(
             f"cannot read {cluster.cluster_id} through {host}",
             "its CA certificate is not the cluster's, so the file is wrong or the host serves another cluster",
             Command("client check", host, cluster=cluster.cluster_id),

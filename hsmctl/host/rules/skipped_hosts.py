@@ -13,6 +13,10 @@ class HostDown(Unreachable):
     """No SSH connection to a host came about, as when its instance is stopped."""
 
 
+class WrongCa(Unreachable):
+    """A client has the addresses of a cluster, but does not trust its CA."""
+
+
 class Overtaken(TimedOut):
     """A host was still silent when another had connected. It may only be slow."""
 
@@ -34,7 +38,8 @@ def skipped_host(
     if isinstance(error, Overtaken):
         return SkippedHost(name=name, says=f"{name} gave {error}", is_broken=True, may_be_stopped=not serves, fix=fix)
     is_unprepared = isinstance(error, Unprepared)
-    if serves and isinstance(error, Unreachable | DeviceError) and not is_unprepared:
+    has_addresses = serves or isinstance(error, WrongCa)
+    if has_addresses and isinstance(error, Unreachable | DeviceError) and not is_unprepared:
         says = f"{name} did not connect to the HSMs ({error.why or error})"
         return SkippedHost(name=name, says=says, is_broken=True, is_cut_off=True, fix=fix)
     is_broken = (

@@ -9,6 +9,7 @@ from functools import partial
 
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
+from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import probe_alone
 from hsmctl.state.rules.observation import Observation, Scope, Subject, Topic, sentence_finding
@@ -79,6 +80,8 @@ def probes_to_store(
     """The results that replace the stored ones. Client SDK 5 needs only the first port, so no other counts."""
     earlier = {probe.subject: probe for probe in past_probes(known)}
     for pair, outcome in results:
+        if isinstance(outcome, Failed) and isinstance(outcome.error, HostDown):
+            continue  # no path was tested, and the host may be stopped on purpose
         probe = _past_probe(pair, outcome, now)
         if pair.target.port == PORTS[0] and _replaces(probe, earlier.get(probe.subject)):
             yield probe.stored()
