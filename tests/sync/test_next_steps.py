@@ -93,6 +93,14 @@ def test_a_missing_key_from_the_alarm_to_the_release():
     assert due(CHECKED, hsms=(GOOD, NEW)) == {"sync hold release"}
 
 
+def test_the_done_addition_names_the_az_in_which_an_hsm_has_joined():
+    problems = judged(missing(), hsms=(GOOD, FAULTY, replace(NEW, zone=GOOD.zone)))
+    (added,) = (step for problem in problems for step in problem.remedy.steps if step.title.startswith("Add"))
+    assert added.done
+    assert added.title == f"Add an HSM in {GOOD.zone}"
+    assert FAULTY.zone not in added.command
+
+
 def rows(*looks, **situation):
     """The list of the only problem, a sign for each row."""
     (problem,) = (problem for problem in judged(*looks, **situation) if problem.follows_from is None)

@@ -12,7 +12,7 @@ from hsmctl.base.evidence import Grade, Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import brief as shortened
 from hsmctl.base.text_format import counted, duration, some
-from hsmctl.cluster.rules.count_gaps import SETTLED
+from hsmctl.cluster.rules.count_gaps import SETTLED, latest_together
 from hsmctl.host.rules.user import Trouble
 from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
 from hsmctl.state.rules.observation import Method, Topic
@@ -174,6 +174,10 @@ def _of_changing_counts(report: CoverageReport) -> Iterator[Problem]:
 
 def _common_count(evidence: ClusterEvidence, metric: str) -> int | None:
     """Return the count that every active HSM reports; None if one is missing or differs."""
+    series = evidence.series.get(metric, {})
+    working_series = {hsm_id: samples for hsm_id, samples in series.items() if hsm_id not in evidence.unhealthy}
+    if evidence.unhealthy and len(set(latest_together(working_series).values())) > 1:
+        return None  # the counts of all HSMs are from before the failure
     counts = evidence.counts.get(metric, {})
     numbers = set(counts.values())
     if len(numbers) == 1 and set(evidence.active) <= set(counts):

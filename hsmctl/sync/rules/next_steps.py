@@ -177,7 +177,11 @@ class _MissingKey:
         add = _add(situation, self._faulty, "AWS does not prescribe this.")
         removal = _removal(situation, self._faulty, "it lacks a key")
         if self._has_replacement():
-            return self._after_purchase(hold, (wait, replace(add, done=True)), verify, removal)
+            joined_zones = [hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in self._joined_ids]
+            added = replace(add, title=addition_title(joined_zones), done=True)
+            if added.title != add.title:  # it was not done by the advised command
+                added = replace(added, command="")
+            return self._after_purchase(hold, (wait, added), verify, removal)
         if len(self._purchases) >= max(1, len(self._first_ids - {hsm.hsm_id for hsm in self._remaining})):
             return _mark_due(hold, wait, _support(situation, _ONE_IS_ENOUGH))
         if situation.copies_at_risk(self._faulty):
