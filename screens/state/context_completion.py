@@ -29,8 +29,8 @@ _SESSION_ONLY = "only until I quit"
 
 
 def is_incomplete(context: Context) -> bool:
-    """Return whether `cluster up` would lack a client host or a crypto user."""
-    return not (context.clients and _has_crypto_user(context))
+    """Return whether `cluster up` would lack a context that allows changes, a client host or a crypto user."""
+    return _needs_copy(context) or not (context.clients and _has_crypto_user(context))
 
 
 def completion_form(context: Context) -> Form:
@@ -38,7 +38,7 @@ def completion_form(context: Context) -> Form:
     if not context.name:
         about = "A new cluster needs a context with these settings."
     elif context.read_only:
-        about = f"{context.name} stays read-only. A copy of it that allows changes gets these settings."
+        about = f"{context.name} stays read-only. The cluster is created in a copy of it that allows changes."
     else:
         about = f"A new cluster needs these settings, which {context.name} lacks."
     fields = tuple(_fields(context))

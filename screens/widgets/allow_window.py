@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from hsmctl.screens.state.arming import Arming
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Window
@@ -13,6 +14,8 @@ from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Horizontal, Vertical
 from textual.widgets import Button, Input, Static
+
+from hsmctl.base.errors import Denied
 
 
 class AllowWindow(Window[bool]):
@@ -52,13 +55,16 @@ class AllowWindow(Window[bool]):
     @on(Input.Submitted)
     @on(Button.Pressed, "#apply")
     def action_allow(self) -> None:
-        """Allow changes."""
+        """Allow changes, or say why the context refuses them."""
         reason = "".join(field.value for field in self.query(Input)).strip()
         if self._arming.needs_reason and not reason:
             self.notify("Type a reason first", severity="warning")
         elif self.is_active:
-            self._arming.arm(reason)
-            self.dismiss(result=True)
+            try:
+                self._arming.arm(reason)
+            except Denied as error:
+                self.notify(error_text(error), severity="warning", markup=False)
+            self.dismiss(self._arming.armed)
 
     @on(Button.Pressed, "#cancel")
     def _cancelled(self) -> None:

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from hsmctl.screens.state.context_completion import completed, is_incomplete
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.widgets.allow_window import AllowWindow
 from hsmctl.screens.widgets.password_window import password_asker
 from support.aws.sign_in_stand_ins import ACCOUNT, DEVICE, sign_in_server
 from support.screens.contexts import configured
@@ -122,3 +123,21 @@ def test_a_context_on_one_line_is_completed(tmp_path):
     path = saved(tmp_path, f'context = {{ prod = {{ region = "{REGION}" }} }}\n')
     context = completed(read(path)["prod"], TYPED, path)
     assert read(path)["prod"] == context
+
+
+def test_a_read_only_context_that_lacks_nothing_else_is_copied(tmp_path):
+    settings = 'user = "app"\npassword = { ssm = "/hsm/app" }\nclients = [{ name = "app1", host = "app1" }]\n'
+    path = saved(tmp_path, f"[context.prod]\nread_only = true\n{settings}")
+    context = read(path)["prod"]
+    assert is_incomplete(context)
+    completed(context, TYPED, path)
+    assert read(path)["prod-admin"] == replace(context, name="prod-admin", read_only=False)
+
+
+async def test_allowing_changes_in_a_read_only_context_does_not_end_the_ui():
+    answers = []
+    async with staged(World().hsmctl(Context(name="prod", region=REGION, read_only=True))) as stage:
+        await stage.app.push_screen(AllowWindow(stage.app.session.arming, "prod"), answers.append)
+        await stage.pilot.press("ctrl+j")
+        await stage.until(lambda: answers, "the answer")
+    assert answers == [False]
