@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, command_line, first
-from hsmctl.base.errors import UsageError
+from hsmctl.base.command import commands_in
+from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings.editor import editing
 from hsmctl.base.settings.entries import ClusterEntry
@@ -93,6 +94,8 @@ class TypedSettings:
     def run(self, values: FieldValues, command: Callable[[], FormAnswer]) -> FormAnswer:
         """Run a command with the typed settings. A host for no new cluster is saved as soon as there is a plan.
 
+        It is also saved if it is refused with a command to run on it first, which would not know it otherwise.
+
         Raises:
             HsmctlError: a value is invalid, the command fails, or the file cannot be written.
         """
@@ -102,13 +105,23 @@ class TypedSettings:
             self._saved = saved
             self._connection.use_settings(replace(saved, context=context))
         try:
-            answer = command()
+            answer = self._run_keeping_advised_host(command)
             if not self._tables:
                 self.save()
         except BaseException:
             self.drop()
             raise
         return answer
+
+    def _run_keeping_advised_host(self, command: Callable[[], FormAnswer]) -> FormAnswer:
+        try:
+            return command()
+        except Conflict as error:
+            name = self._host.get("name")
+            if self._tables or not any(name in advised.arguments for advised in commands_in(error.hint)):
+                raise
+            self.save()
+            raise Conflict(error.what, error.why, f"{name} is now saved in the context; " + error.hint) from error
 
     def save(self) -> None:
         """Write them to the file. A table lasts until hsmctl ends if the file lacks its context or its hosts."""

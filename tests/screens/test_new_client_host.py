@@ -11,7 +11,8 @@ from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS, TypedSettings
 from support.world import World, lab_context
 
 from hsmctl.app.form_fields import FormAnswer
-from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.password.passwords import Passwords
 
@@ -125,3 +126,18 @@ def test_no_table_names_a_host_that_the_file_lacks(tmp_path: Path, text: str) ->
     with_new_host(connection, path, {"name": ("billing",), HOSTS: ("app1",)}, FormAnswer)
     assert path.read_text() == text
     assert connection.context.cluster["billing"].clients == ("app1",)
+
+
+@pytest.mark.parametrize(
+    ("hint", "is_saved"), [(Command("client configure", "app2", cluster="orders"), True), ("install it on app2", False)]
+)
+def test_a_refused_host_is_saved_only_if_the_advice_needs_it(tmp_path: Path, hint: str, is_saved: bool) -> None:
+    def refuse() -> FormAnswer:
+        raise Conflict("app2", "it is not ready", hint)
+
+    path = tmp_path / "config.toml"
+    path.write_text("[context.prod]\n")
+    with pytest.raises(Conflict) as raised:
+        with_new_host(World().hsmctl(replace(lab_context(), name="prod")), path, TYPED, refuse)
+    assert ("app2" in path.read_text()) is is_saved
+    assert ("app2 is now saved" in raised.value.hint) is is_saved
