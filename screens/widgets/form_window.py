@@ -138,6 +138,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             inputs = (widget for widget in self.focus_chain if widget in self.controls.values())
             self.set_focus(next(inputs, self._run_button))
         self._draw()
+        self.watch(self.query_one(".foot"), "virtual_size", self._follow_cursor, init=False)
         if self._refused:
             self._show_message(Mark.BAD, error_in_form(self._refused, self._fields.form))
         if self._at_once:
@@ -193,6 +194,9 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             self._warned_of_discarding = False
             self._message.display = False
         self._draw()
+        self._follow_cursor()
+
+    def _follow_cursor(self) -> None:
         self.call_after_refresh(self._keep_cursor_in_sight)
 
     def _keep_cursor_in_sight(self) -> None:
