@@ -304,6 +304,7 @@ class _FormRun:
 
     async def _confirm(self, plan: Plan, values: FieldValues, fields: Sequence[Field] = ()) -> bool:
         line = shell_line(self.form, values, context_options(self.session.connection.context))
+        verb = " ".join(self.form.path)
         again = partial(self._plan_again, values)
 
         def before() -> None:
@@ -314,7 +315,7 @@ class _FormRun:
 
         try:
             return await confirm_and_apply(
-                self.screen, self.window, again, line, made=plan, fields=fields, before=before
+                self.screen, self.window, again, line, verb=verb, made=plan, fields=fields, before=before
             )
         finally:
             self.settings.drop()

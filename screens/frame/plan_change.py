@@ -84,6 +84,7 @@ async def confirm_and_apply(
     make: Callable[[], Plan],
     command: str = "",
     *,
+    verb: str = "",
     made: Plan | None = None,
     fields: Sequence[Field] = (),
     before: Callable[[], None] | None = None,
@@ -91,13 +92,13 @@ async def confirm_and_apply(
     """Make a plan with warnings about other activity, ask for confirmation, and apply it.
 
     `make` is called again after a fix; `made` is its first result, if that is known. `command` is the shell command
-    that makes the plan, and `fields` are those of its form. `before` runs between the confirmation and the first step.
-    Returns whether it was confirmed.
+    that makes the plan, `verb` its name, and `fields` are those of its form. `before` runs between the confirmation
+    and the first step. Returns whether it was confirmed.
     """
     from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 
     session = screen.session
-    review = _Review(screen)
+    review = _Review(screen, verb)
     try:
         offer = await window.wait(review.offer(lambda: made or make()))
         if offer and not (offer.plan.steps or offer.plan.unmet):
@@ -182,8 +183,9 @@ class _Review:
     secrets: PlanSecrets
     """Those of the plan that was offered last."""
 
-    def __init__(self, screen: BaseScreen) -> None:
+    def __init__(self, screen: BaseScreen, verb: str = "") -> None:
         self._screen = screen
+        self._verb = verb
         self._session = screen.session
 
     async def offer(self, make: Callable[[], Plan]) -> PlanOffer:
@@ -207,10 +209,10 @@ class _Review:
             cluster = connection.account.cluster(plans[0].cluster_id)
         without_clients = plans[1] if len(plans) > 1 else None
         secrets = PlanSecrets(connection, new_operation("", plans[0]))
-        fixes = plan_fixes(plans, self._screen)
+        fixes = plan_fixes(plans, self._screen, self._verb)
         name = self._cluster_name(plans[0])
         return PlanOffer(
-            plans[0], without_clients, secrets.questions(), fixes, cluster, name, connection.context
+            plans[0], without_clients, secrets.questions(), fixes, cluster, name, connection.context, self._verb
         ), secrets
 
     def _with_saving(self, plan: Plan) -> Plan:

@@ -20,10 +20,10 @@ if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen
 
 
-def plan_fixes(plans: Iterable[Plan], screen: DataScreen) -> dict[str, PlanFix]:
+def plan_fixes(plans: Iterable[Plan], screen: DataScreen, verb: str) -> dict[str, PlanFix]:
     """Return the fixes that can run while the plan stays open, by their text. It may import the command tree."""
     hints = {check.fix: plan for plan in plans for check in summarize_plan(plan).unmet}
-    return {hint: fix for hint, plan in hints.items() if (fix := _fix(fix_command(hint, plan), screen))}
+    return {hint: fix for hint, plan in hints.items() if (fix := _fix(fix_command(hint, plan), screen, verb))}
 
 
 def fix_command(hint: str, plan: Plan) -> Command | None:
@@ -35,8 +35,10 @@ def fix_command(hint: str, plan: Plan) -> Command | None:
     return Command("key disable", *map(exact_uris(keys), keys), cluster=plan.cluster_id, options=options)
 
 
-def _fix(suggested: Command | None, screen: DataScreen) -> PlanFix | None:
+def _fix(suggested: Command | None, screen: DataScreen, verb: str) -> PlanFix | None:
     if suggested is None:
+        return None
+    if suggested.repeats and suggested.verb == verb:  # by itself it is another change: it lacks what was typed
         return None
     command, arguments = read_line(form_line(suggested), screen.commands, screen)
     if command is None or why_refused(command, screen):

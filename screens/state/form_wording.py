@@ -11,7 +11,7 @@ from functools import partial
 from hsmctl.screens.state.hints import error_hint
 
 from hsmctl.app.form_fields import Field, FieldKind, Form
-from hsmctl.base.command import Advice, Command, OptionAdvice, joined, parts_of
+from hsmctl.base.command import Advice, Blank, Command, OptionAdvice, joined, option_values, parts_of
 from hsmctl.base.errors import HsmctlError, TimedOut
 
 _OPTION = re.compile(r"(?:\b(add|use|give|omit|leave out) )?(?<![\w-])(--[a-z][a-z-]*)(?: ([^\s,;-][^\s,;]*))?")
@@ -42,6 +42,22 @@ def back_to_form(part: str, fields: Sequence[Field]) -> str:
     if setters := _fields_set_by(part, fields):
         return "press esc and " + " and ".join(map(_instruction, setters))
     return part
+
+
+def repeat_in_form(command: Command, fields: Sequence[Field]) -> str:
+    """Return the way to add the options of a repeated command to what was typed, which the command itself lacks."""
+    instructions = []
+    for option, value in command.options.items():
+        values = option_values(value)
+        field = next((field for field in fields if option in field.spellings), None)
+        if field is None:
+            words = " ".join(f"{option} {word}" for word in values) or option
+            instructions.append(f"repeat the command with {words}")
+        elif values and not any(isinstance(word, Blank) for word in values):
+            instructions.append(f"{_instruction(field)} with {' '.join(values)}")
+        else:
+            instructions.append(_instruction(field))
+    return " and ".join(("press esc", *instructions))
 
 
 def _name_fields(text: str, form: Form, *, is_advice: bool = False) -> str:

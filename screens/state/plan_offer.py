@@ -39,3 +39,5 @@ class PlanOffer:
     """The name of the plan's cluster, unless another cluster has it too."""
     context: Context | None = None
     """The context that its suggested commands name."""
+    verb: str = ""
+    """The command that has made it."""

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
-from hsmctl.screens.state.form_wording import back_to_form
+from hsmctl.screens.state.form_wording import back_to_form, repeat_in_form
 from hsmctl.screens.state.shell_commands import for_shell
 
 from hsmctl.app.form_fields import Field
-from hsmctl.base.command import Advice, OptionAdvice, for_cluster, joined, parts_of
+from hsmctl.base.command import Advice, Command, OptionAdvice, for_cluster, joined, parts_of, waive
 from hsmctl.base.settings import Context
 from hsmctl.change.rules.plan import Plan, Precondition
 
@@ -41,6 +41,8 @@ class PlanWording:
     cluster_name: str = ""
     context: Context | None = None
     form_fields: Sequence[Field] = ()
+    verb: str = ""
+    """The command that has made the plan."""
 
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps and warnings reworded."""
@@ -50,10 +52,17 @@ class PlanWording:
 
     def check(self, check: Precondition) -> Precondition:
         """Return the check, reworded."""
-        fix = self._advice(joined("", (back_to_form(part, self.form_fields) for part in parts_of(check.fix))))
+        fix = self._advice(joined("", (self._reword_fix(part, check.waiver) for part in parts_of(check.fix))))
         what = self.named(check.what)
         problem = self.named(check.problem)
         return replace(check, what=what, problem=problem, why=self.named(check.why), fix=fix)
+
+    def _reword_fix(self, part: str, waiver: str | None) -> str:
+        if not (isinstance(part, Command) and part.repeats and part.verb == self.verb):
+            return back_to_form(part, self.form_fields)
+        if waiver and waiver in part.options:
+            return waive(waiver)
+        return repeat_in_form(part, self.form_fields)
 
     def named(self, text: str) -> str:
         """Put the cluster's name in the place of its id; not in commands and paths, which need the id."""

@@ -177,7 +177,7 @@ class ConfirmWindow(Window[Plan | None]):
             plan = self._offer.without_clients
         self._plan = plan
         self._wording = PlanWording(
-            plan.cluster_id or "", self._offer.cluster_name, self._offer.context, self._form_fields
+            plan.cluster_id or "", self._offer.cluster_name, self._offer.context, self._form_fields, self._offer.verb
         )
         self._deleted_name = deleted_name(plan, self._done, self._target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()

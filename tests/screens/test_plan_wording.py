@@ -5,16 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
 from hsmctl.screens.state.plan_wording import PlanWording
 from hsmctl.screens.widgets.plan_text import step_lines
 from support.screens.stage import staged
-from support.world import CLUSTER, World
+from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
 
 from hsmctl.app.form_fields import Field
-from hsmctl.base.command import Command, OptionAdvice, waive
+from hsmctl.base.command import Blank, Command, OptionAdvice, waive
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.hints import ADD_CLIENT
-from hsmctl.change.rules.plan import Effect, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_rows import plan_rows
 
 WORDING = PlanWording(CLUSTER, "orders")
@@ -79,3 +80,33 @@ def test_a_setting_is_advised_only_if_the_form_has_no_field_for_it():
     with_form = replace(WORDING, form_fields=[Field(name="host", label="Host", setting="clients.*.host")])
     assert with_form.check(check).fix == 'add a client host: press esc and fill in "Host"'
     assert "config set" in WORDING.check(check).fix
+
+
+@pytest.mark.parametrize(
+    ("verb", "options", "shown"),
+    [
+        ("cluster up", {"--admit": Blank("GROUP")}, 'press esc and fill in "Allow from"'),
+        ("cluster up", {"--admit": ("sg-1", "sg-2")}, 'press esc and fill in "Allow from" with sg-1 sg-2'),
+        ("cluster up", {"--hsms": "3"}, "press esc and repeat the command with --hsms 3"),
+        ("cluster up", {"--switch-client": "spare"}, "waive it with a reason"),
+        ("cluster activate", {"--admit": "sg-1"}, "hsmctl cluster up copy --admit sg-1"),
+    ],
+)
+def test_advice_to_repeat_the_command_keeps_what_was_typed(verb, options, shown):
+    fix = Command("cluster up", "copy", cluster=None, options=options, repeats=True)
+    field = Field(name="admit", label="Allow from", spellings=("--admit",))
+    wording = replace(WORDING, verb=verb, form_fields=[field])
+    assert wording.check(Precondition(what="", holds=False, fix=fix, waiver="--switch-client")).fix == shown
+
+
+async def test_the_fix_of_a_restore_is_not_an_empty_new_cluster(tmp_path):
+    fix = Command("cluster up", "copy", cluster=None, options={"--admit": Blank("GROUP")}, repeats=True)
+    check = Precondition(what="app1 is allowed", holds=False, fix=fix)
+    plan = Plan(
+        title="restore", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=None, steps=(), preconditions=(check,)
+    )
+    async with staged(World().hsmctl(folder=tmp_path)) as stage:
+        screen = stage.app.screen
+        cover_and_run(screen, lambda window: confirm_and_apply(screen, window, lambda: plan, verb="cluster up"))
+        await stage.sees("repeat the command with --admit GROUP")
+        assert "f  New cluster" not in stage.text
