@@ -22,9 +22,9 @@ def test_counts_are_called_equal_only_while_the_working_hsms_agree(later_count, 
         cluster_id=CLUSTER,
         active=HSMS,
         at=NOW,
-        unhealthy=(failed,),
         counts={KEY_METRIC: dict.fromkeys(HSMS, 15)},
         series={KEY_METRIC: series},
     )
-    status = cluster_status(Facts(cluster=three_hsms(), at=NOW, coverage=Ok(judge(evidence))))
+    unhealthy = Ok({failed: [Sample(NOW, 1)]})
+    status = cluster_status(Facts(cluster=three_hsms(), at=NOW, unhealthy=unhealthy, coverage=Ok(judge(evidence))))
     assert any("15 token keys on each" in finding.says for finding in status.findings) is is_called_equal

@@ -6,7 +6,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 
-from hsmctl.aws.cluster import Cluster, HsmState
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Grade, Ok, value_or
 from hsmctl.base.fix import Fix
@@ -63,7 +63,7 @@ def of_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageReport)
             continue  # they were removed after the evidence was read
         if not _counts_are_explained(finding, report, stored):
             yield _of_finding(finding)
-    yield from _of_equal_counts(facts.cluster, report)
+    yield from _of_equal_counts(facts, report)
 
 
 def _counts_are_explained(finding: CoverageFinding, report: CoverageReport, stored: Sequence[Problem]) -> bool:
@@ -148,19 +148,20 @@ def _cause_of(finding: CoverageFinding) -> Cause:
     return Cause.DIFFERS
 
 
-def _of_equal_counts(cluster: Cluster, report: CoverageReport) -> Iterator[Problem]:
+def _of_equal_counts(facts: Facts, report: CoverageReport) -> Iterator[Problem]:
     """Report that the counts are equal, which supports only the grade inferred."""
     evidence = report.evidence
     if not evidence.active or evidence.failures:
         return
-    keys = _common_count(evidence, KEY_METRIC)
+    keys = _common_count(facts, evidence, KEY_METRIC)
     if report.gap_limit:
         yield from _of_changing_counts(report)
     elif keys is not None and not report.key_trend.lasting:
         yield _of_count(StatusTopic.KEYS, KEY_METRIC, keys, "token keys", evidence)
-    free_users = _common_count(evidence, USER_METRIC)
+    free_users = _common_count(facts, evidence, USER_METRIC)
     if free_users is not None:
-        yield _of_count(StatusTopic.USERS, USER_METRIC, limits(cluster.hsm_type).users - free_users, "users", evidence)
+        users = limits(facts.cluster.hsm_type).users - free_users
+        yield _of_count(StatusTopic.USERS, USER_METRIC, users, "users", evidence)
 
 
 def _of_changing_counts(report: CoverageReport) -> Iterator[Problem]:
@@ -172,11 +173,11 @@ def _of_changing_counts(report: CoverageReport) -> Iterator[Problem]:
     yield replace(problem, says=f"about {problem.says}. {report.gap_limit.removesuffix('.')}")
 
 
-def _common_count(evidence: ClusterEvidence, metric: str) -> int | None:
+def _common_count(facts: Facts, evidence: ClusterEvidence, metric: str) -> int | None:
     """Return the count that every active HSM reports; None if one is missing or differs."""
     series = evidence.series.get(metric, {})
-    working_series = {hsm_id: samples for hsm_id, samples in series.items() if hsm_id not in evidence.unhealthy}
-    if evidence.unhealthy and len(set(latest_together(working_series).values())) > 1:
+    working_series = {hsm_id: samples for hsm_id, samples in series.items() if not facts.is_unhealthy(hsm_id)}
+    if len(working_series) < len(series) and len(set(latest_together(working_series).values())) > 1:
         return None  # the counts of all HSMs are from before the failure
     counts = evidence.counts.get(metric, {})
     numbers = set(counts.values())
