@@ -8,6 +8,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from hsmctl.screens.state.shell_commands import for_shell
+
 from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, command_line, first
 from hsmctl.base.command import commands_in
 from hsmctl.base.errors import Conflict, UsageError
@@ -121,7 +123,8 @@ class TypedSettings:
             if self._tables or not any(name in advised.arguments for advised in commands_in(error.hint)):
                 raise
             self.save()
-            raise Conflict(error.what, error.why, f"{name} is now saved in the context; " + error.hint) from error
+            advice = for_shell(error.hint, self._connection.context)
+            raise Conflict(error.what, error.why, f"{name} is now saved in the context; " + advice) from error
 
     def save(self) -> None:
         """Write them to the file. A table lasts until hsmctl ends if the file lacks its context or its hosts."""
