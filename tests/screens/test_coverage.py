@@ -177,3 +177,18 @@ async def test_the_selected_key_is_the_one_whose_problem_is_dismissed(tmp_path: 
         await stage.press("c", "s")
         await stage.enter("dismiss_problem")
         await stage.sees("sync dismiss key-0")
+
+
+async def test_a_listing_through_a_host_does_not_replace_the_count_of_all_keys() -> None:
+    made = world()
+    made.estate.keys = {hsm: [9.0, 9.0] for hsm in HSMS}
+    async with opened(made, replace(lab_context(), clients=PROD.clients), (120, 40)) as stage:
+        await stage.press("s")
+        await stage.enter("check --via lab-node")
+        await stage.sees("No differences found in 5 keys on 3 HSMs")
+        await stage.settle()
+        session = stage.app.session
+        checks = {cluster: replace(check, through_host=True) for cluster, check in session.fleet.checks.items()}
+        session.fleet = session.fleet._replace(checks=checks)
+        await stage.press("2")
+        await stage.sees_line(HSMS[0], "ACTIVE", " 9 ")

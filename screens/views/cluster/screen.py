@@ -194,8 +194,11 @@ class ClusterScreen(ClusterBaseScreen):
             return TableColumn(heading=(title,), text=text, width=width, align_right=True, from_width=from_width)
 
         def keys(figures: HsmFigures) -> int | None:
-            """Return an HSM's key count; that of a check that read the HSM is newer than CloudWatch's."""
-            reading = self.fleet.check(self.cluster).reading(figures.hsm_id)
+            """Return an HSM's key count; a check's is newer than CloudWatch's, but through a host it may lack users."""
+            check = self.fleet.check(self.cluster)
+            if check.through_host and figures.keys is not None:
+                return figures.keys
+            reading = check.reading(figures.hsm_id)
             if reading and isinstance(reading.outcome, Ok) and reading.outcome.value:
                 listing = reading.outcome.value
                 return listing.total or len(listing.keys)
