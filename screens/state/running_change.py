@@ -33,6 +33,7 @@ class RunningChange:
     number: int = 0
     """The current step, counted from 1."""
     step_began: datetime | None = None
+    """When the current step began, or the safety checks before it, which can wait for minutes."""
     done: int = 0
     took: Mapping[int, timedelta] = field(default_factory=dict)
     """The time of each step that was finished in this run, by its number."""
@@ -63,7 +64,7 @@ class RunningChange:
 
     def spent(self, number: int, now: datetime) -> timedelta | None:
         """Return the time that a step took, or has taken so far; None if it did not run here."""
-        is_current = number == self.number and number > self.done
+        is_current = number == max(self.number, self.done + 1)
         if is_current and self.step_began:
             return (self.ended or now) - self.step_began
         return self.took.get(number)
@@ -96,14 +97,15 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
     """Apply an event. A repeated message is kept once."""
     match event:
         case OperationStarted(operation_id, plan):
-            return replace(run, operation_id=operation_id, plan=plan)
+            return replace(run, operation_id=operation_id, plan=plan, step_began=now)
         case StepStarted(number, step):
             return _with_message(replace(run, number=number, step_began=now), step.says, now)
         case StepProgress(_, text, _, _):
             return _with_message(run, text, now)
         case StepDone(number, results):
             run = replace(run, results={**run.results, **results})
-            return replace(run, done=number, took={**run.took, number: now - (run.step_began or now)})
+            took = {**run.took, number: now - (run.step_began or now)}
+            return replace(run, done=number, took=took, step_began=now)
         case OperationFinished():
             return replace(_with_message(run, "done", now), ended=now)
 

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from threading import Event
 
-from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.running_change import RunningChange, with_event
 from hsmctl.screens.views.operation import OperationEntry, OperationScreen, step_lines
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.screens.operation_world import BEGUN, with_operation
@@ -270,3 +270,9 @@ def test_the_current_step_shows_its_time_against_the_usual_one() -> None:
         step, bar = ("".join(text for text, _ in line) for line in lines)
         assert step.rstrip().endswith(f"{minutes} min, usually 6 min")
         assert end in bar
+
+
+def test_the_time_of_a_step_runs_while_its_safety_checks_wait() -> None:
+    began = World().clock.now()
+    run = with_event(RunningChange(plan=_plan(), began=began, number=1), StepDone(1, {}), began)
+    assert run.spent(2, began + timedelta(minutes=2)) == timedelta(minutes=2)
