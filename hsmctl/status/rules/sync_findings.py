@@ -284,7 +284,7 @@ def of_open_problems(facts: Facts) -> Iterator[Problem]:
 
 def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> Iterator[Problem]:
     """Report a key that an earlier check saw being copied. Once it is no longer new, its arrival is unknown."""
-    if isinstance(facts.coverage, Ok) and _are_equal_after(facts.coverage.value, at):
+    if isinstance(facts.coverage, Ok) and _are_equal_after(facts, facts.coverage.value, at):
         return
     if facts.parking:
         return  # no check can tell before it has HSMs again
@@ -301,10 +301,10 @@ def _of_earlier_copy(finding: CoverageFinding, facts: Facts, at: datetime) -> It
     )
 
 
-def _are_equal_after(report: CoverageReport, at: datetime) -> bool:
+def _are_equal_after(facts: Facts, report: CoverageReport, at: datetime) -> bool:
     """Return whether counts from after this time agree, and would show a single key."""
     is_later = all(counts.at and counts.at > at for counts in report.hsms)
-    return is_later and report.smallest_gap == 1 and _common_count(report.evidence, KEY_METRIC) is not None
+    return is_later and report.smallest_gap == 1 and _common_count(facts, report.evidence, KEY_METRIC) is not None
 
 
 def _of_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
