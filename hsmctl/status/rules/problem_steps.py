@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.base.fix import NO_FIX
+from hsmctl.base.command import Command
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction, password_step
@@ -37,6 +39,8 @@ def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
             finding = next(findings)
             repair = repair_of_finding(finding, situation) if len(advised) < MOST_DETAILED else None
             advised.append(_with_steps(replace(problem, sync_finding=finding), finding.steps, repair))
+        elif _is_of_unlisted_host(problem, facts):
+            advised.append(_with_dismissal(problem, facts))
         else:
             advised.append(_with_hsm_steps(problem, situation, facts))
     key_steps = [problem.remedy.steps for problem in advised if _needs_hold(problem)]
@@ -62,6 +66,18 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
         by_hand = replace(earlier, says=earlier.says + "; then check again.", command=check.command)
         finding = replace(finding, steps=(by_hand,))
     return replace(problem, sync_finding=finding)
+
+
+def _is_of_unlisted_host(problem: Problem, facts: Facts) -> bool:
+    """Return whether an earlier check found the problem on a host that this context cannot check or repair."""
+    return problem.cause in (Cause.CLIENT_SETUP, Cause.PROBE_FAILED) and problem.client not in {*facts.clients, LOCAL}
+
+
+def _with_dismissal(problem: Problem, facts: Facts) -> Problem:
+    """Suggest dismissing a host's problem. A person decides, because a colleague's context may still have the host."""
+    dismiss = Command("sync dismiss", problem.client, cluster=facts.cluster.cluster_id, options={"--reason": "retired"})
+    says = f"this context has no client {problem.client}; if that host is gone for good, dismiss its problems"
+    return replace(problem, remedy=Remedy(suggestion=Fix(says=says, command=dismiss)))
 
 
 def _needs_hold(problem: Problem) -> bool:
