@@ -27,6 +27,7 @@ from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbeMethod, ProbeResult
 
 APP1 = ClientEntry(name="app1", host="app1", source="eni-c")
 APP2 = ClientEntry(name="app2", host="app2")
+WATCHED = ClientEntry(name="batch", source="10.9.0.0/24")
 
 
 class FakeHost:
@@ -105,6 +106,20 @@ def test_a_probe_that_agrees_with_the_static_verdict_is_reachable(tmp_path: Path
     assert document["data"]["says"] == "3 of 3 paths reachable, as the configuration predicts"
     row = document["data"]["pairs"][0]
     assert (row["client"], row["answer"], row["p50"], row["p95"]) == ("app1", "open_tls_server", 0.002, 0.003)
+
+
+@pytest.mark.parametrize(("arguments", "is_named"), [((), True), (("--client", "app1"), False)])
+def test_a_test_of_all_clients_names_those_without_a_login(tmp_path: Path, arguments, is_named) -> None:
+    world, _ = prepared_world("transit")
+    ran = net(world, tmp_path, "probe", *arguments, clients=(APP1, WATCHED))
+    assert ran.code == ExitCode.OK
+    assert ("did not test batch" in ran.err) is is_named
+
+
+def test_a_client_without_a_login_is_not_called_unknown(tmp_path: Path) -> None:
+    world, _ = prepared_world("transit")
+    ran = net(world, tmp_path, "probe", "--client", "batch", clients=(APP1, WATCHED))
+    assert "cannot test from batch: hsmctl has no login there" in ran.err
 
 
 def test_static_verdict_and_probe_are_compared_and_contradictions_marked(tmp_path: Path) -> None:

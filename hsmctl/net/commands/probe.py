@@ -14,9 +14,9 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
-from hsmctl.base.settings.clients import client_hint, has_client_host
+from hsmctl.base.settings.clients import client_hint, client_host_names, has_client_host
 from hsmctl.base.settings.hints import ADD_CLIENT, HOST, set_client
-from hsmctl.base.text_format import counted, instant
+from hsmctl.base.text_format import counted, instant, some
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
@@ -323,8 +323,16 @@ def probe(
     if probed_cluster.cluster_id and any(row.verdict == NetVerdict.UNKNOWN for row in rows):
         blocked = session.connection.use(NetProbes).recently_blocked(probed_cluster.cluster_id)
         rows = tuple(_with_last_test(row, blocked) for row in rows)
+    if not (typed_clients or local) and (untested := _names_without_login(session, probed_cluster.cluster_id)):
+        warnings += (f"did not test {some(untested)}, where hsmctl has no login",)
     document = probe_document(rows)
     return session.show(PROBE, document, region=probed_cluster.region or None, warnings=warnings, code=document.exit)
+
+
+def _names_without_login(session: Session, cluster_id: str) -> list[str]:
+    """Return the clients of which only the network path is watched."""
+    context = session.connection.context_of(cluster_id)
+    return [entry.name for entry in context.clients if entry.name not in client_host_names(context)]
 
 
 def _clients(session: Session, typed_clients: Sequence[str], cluster_id: str, *, local: bool) -> tuple[str, ...]:
@@ -336,6 +344,9 @@ def _clients(session: Session, typed_clients: Sequence[str], cluster_id: str, *,
     registered_names = [entry.name for entry in session.connection.context_of(cluster_id).clients if entry.remote]
     names = tuple(dict.fromkeys(typed_clients))
     for name in names:
+        if name in _names_without_login(session, cluster_id):
+            fix = "run the test there with --local, or name its SSH host: " + set_client(name, host=HOST)
+            raise Conflict(f"cannot test from {name}", "hsmctl has no login there", fix)
         if name not in registered_names:
             raise Conflict(
                 f"no client {name}",
