@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster, HsmState
@@ -19,7 +20,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.change.rules.operation import Operation, OperationState, operations
-from hsmctl.cluster.io.audit_log import readable_logs
+from hsmctl.cluster.io.audit_log import AwsAuditLog, readable_logs
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
 from hsmctl.cluster.safety_checks import UNHEALTHY
@@ -243,10 +244,21 @@ class EvidenceChecks(Service):
             evidence = replace(evidence, logs=self.logs(evidence, evidence.active, _LOG_PERIOD, deadline))
             if evidence.missing_keys:
                 # A day's log of a busy HSM takes too long, but its end is enough to show that a key is new.
-                unread = [hsm_id for hsm_id in evidence.active if hsm_id not in evidence.logs]
+                unread = sorted(self._logging_hsm_ids(evidence, deadline) - evidence.logs.keys())
                 recent_logs = self.logs(evidence, unread, SETTLED, deadline)
         evidence = replace(evidence, ages=key_ages(evidence, memory, {**recent_logs, **evidence.logs}))
         return replace(evidence, listed_at=listed_at(evidence, memory))
+
+    def _logging_hsm_ids(self, evidence: ClusterEvidence, deadline: float | None) -> set[str]:
+        """Return the HSMs that can have logged the creation of a new key, including those that have just left."""
+        list_streams = partial(self.use(AwsAuditLog).streams, evidence.cluster_id, self.clock.now() - SETTLED)
+        until = self._deadline_for_extras(deadline)
+        hsm_ids = set(evidence.active)
+        try:
+            hsm_ids.update(within(list_streams, "CloudWatch Logs", clock=self.clock, deadline=until))
+        except HsmctlError as error:
+            _logger.info("the audit logs were not listed: %s", error)
+        return hsm_ids - {evidence.cluster_id}  # the stream of the certificate storage
 
     def with_steps(self, cluster: Cluster, report: CoverageReport, memory: Memory) -> CoverageReport:
         """Return the report with the steps of its findings. A hold or journal that cannot be read counts as empty."""

@@ -174,6 +174,9 @@ class BusyDay:
             hsm_id: [sample for arrives, sample in self.published[hsm_id][-60:] if arrives <= now] for hsm_id in hsms
         }
 
+    def streams(self, cluster_id, since) -> tuple[str, ...]:
+        return HSMS
+
     def entries(self, cluster_id, hsm_id, since, until) -> AuditLogEntries:
         """Only the entries about keys that are still being copied; no others can matter."""
         now = self.world.clock.monotonic()

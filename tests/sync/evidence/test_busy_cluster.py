@@ -23,6 +23,7 @@ from hsmctl.sync.rules.time_limits import comparison_seconds, each_hsm_seconds
 
 MINUTE = timedelta(minutes=1)
 GENERATE = "CN_GENERATE_KEY"
+REPLACED = "hsm-replaced234"
 OLD = ReportedKey(reference="0x01", label="old", coverage="full")
 NEW = ReportedKey(reference="0x02", label="new", coverage="inconsistent")
 GROWING = [500.0 + minute // 2 for minute in range(60)]
@@ -81,6 +82,26 @@ def test_a_key_is_being_copied_while_a_log_shows_that_it_is_new(world, minutes, 
     assert check(world) == result
 
 
+@pytest.mark.parametrize(("minutes", "result"), [(1, COPYING), (15, MISSING)])
+def test_the_log_of_a_replaced_hsm_shows_the_age_of_a_key(world, minutes, result):
+    log(world, REPLACED, GENERATE, minutes)
+    assert check(world) == result
+
+
+def test_a_key_of_a_replaced_hsm_that_was_on_every_hsm_fails_at_once(world):
+    log(world, REPLACED, GENERATE, 1)
+    checked_with(world, OLD, replace(NEW, coverage="full"))
+    assert check(world) == MISSING
+
+
+def test_a_key_fails_at_once_if_the_logs_cannot_be_listed(world):
+    def streams(*_):
+        raise Unreachable("CloudWatch Logs", "no answer")
+
+    world.audit.streams = streams
+    assert check(world) == MISSING
+
+
 def test_a_key_of_unknown_age_fails_at_once(world):
     assert check(world) == MISSING
     assert check(world) == MISSING, "the first check did not see it arrive"
@@ -134,6 +155,9 @@ def test_the_end_of_a_log_that_is_too_long_shows_the_age(world):
     log(world, HSMS[0], GENERATE, 1)
 
     class LongLogs:
+        def streams(self, cluster_id, since):
+            return HSMS
+
         def entries(self, cluster_id, hsm_id, since, until):
             if until - since > timedelta(hours=1):
                 raise Unreachable("audit log", "too many entries")
