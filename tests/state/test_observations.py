@@ -13,7 +13,7 @@ from support.state.team_world import SHARED, TeamWorld
 from support.sync.busy_days import CONTEXT
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 
-from hsmctl.base.errors import Conflict, ExitCode, Unreachable
+from hsmctl.base.errors import Conflict, Denied, ExitCode, Unreachable
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed
@@ -366,3 +366,12 @@ def test_what_is_dropped_changes_no_answer(drawn):
         everything.append(replace(look, position=NOW + number * MINUTE, follows=memory.position))
         memory = compact(Memory(observations=(*memory.observations, everything[-1])))
         assert answer(memory.observations) == answer(everything)
+
+
+def test_nothing_is_said_about_the_content_of_unread_logs(office):
+    def entries(*_):
+        raise Denied("logs:FilterLogEvents", "not allowed")
+
+    office.check("ann", MISSING)
+    office.audit.entries = entries
+    assert "may be lost: its deletion is not confirmed" in " ".join(office.check("ann").out.split())

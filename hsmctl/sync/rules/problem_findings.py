@@ -151,7 +151,8 @@ def _gone(problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: S
     says = "is lost: no HSM has it, and none logged its deletion"
     if problem.standing is Standing.VANISHED:
         severity = EvidenceSeverity.UNSEEN
-        says = "is no longer on any HSM and may be lost: no deletion was found in the audit logs, which can be late"
+        says = "is no longer on any HSM and may be lost: its deletion is not confirmed"
+        says += "; the audit logs may be late or unreadable"
         steps.insert(0, _check_step(cluster_id, finding.listed_by))
     if backup_ids := _backups_between(backups, finding.made_after, missed_at):
         says += f" (backups that may have it: {some(backup_ids)})"
