@@ -30,7 +30,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
-from hsmctl.base.evidence import Failed
+from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import each_within
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -157,13 +157,14 @@ class ClientSetups(Service):
         steps: list[Step] = []
         warnings = []
         obstacles = []
+        planned_hosts = [host for host in names if _is_plan(outcomes[host])]
         for host in names:
             outcome = outcomes[host]
             if isinstance(outcome, Failed):
                 if isinstance(outcome.error, PackagesUnavailable):
                     warnings.append(f"key operations on {host} are not prepared: {outcome.error}")
                 elif not isinstance(outcome.error, NothingToFix):
-                    obstacles.append(_obstacle(host, outcome.error))
+                    obstacles.append(_obstacle(host, outcome.error, planned_hosts))
             elif isinstance(outcome.value, str):
                 warnings.append(outcome.value)
             else:
@@ -390,8 +391,14 @@ def _check_no_tunnel(cluster: Cluster, findings: Sequence[ClientFinding], refusa
             raise refusal(f"client {finding.host}", why, "only to connect without the tunnel: " + configure)
 
 
-def _obstacle(host: str, error: HsmctlError) -> Precondition:
+def _is_plan(outcome: Outcome[Plan | str]) -> bool:
+    return not isinstance(outcome, Failed) and not isinstance(outcome.value, str)
+
+
+def _obstacle(host: str, error: HsmctlError, planned_hosts: Sequence[str]) -> Precondition:
     fix = "name only the other hosts"
+    if planned_hosts:
+        fix += f": {' '.join(planned_hosts)}"
     if error.hint:
         fix = error.hint + "; or " + fix
     what = f"{host} can be changed"

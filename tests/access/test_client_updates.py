@@ -9,6 +9,7 @@ import pytest
 from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, HSMS, World, lab_context, three_hsms
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.host.rules.client_check import UNCONFIGURED
@@ -194,6 +195,9 @@ def test_a_host_that_cannot_be_read_stops_a_plan_for_several(fleet: Fleet) -> No
     ran = fleet.run("client", "configure", "--all")
     assert (ran.code, fleet.clients.hosts["app1"]) == (5, OLD[:1])
     assert "app2 cannot be changed: app2: timed out" in ran.err
+    other_hosts = ran.err.split("name only the other hosts: ")[1].splitlines()[0].split()
+    assert fleet.run("client", "configure", *other_hosts).code == 0
+    assert fleet.clients.hosts["app1"] == OLD
 
 
 SAME_SIZE = ("cluster", "scale", "--to", "3", UPDATE)
@@ -264,3 +268,14 @@ def test_an_updated_host_is_still_expected_when_another_cluster_gets_its_old_add
     expected = fleet.hsmctl(lab_context(), folder=fleet.folder).use(ExpectedClients)
     assert expected.foreign(fleet.plane.held[CLUSTER]) == {}
     assert expected.foreign(other) == {"app1": CLUSTER, "app2": CLUSTER}
+
+
+@pytest.mark.parametrize("addresses", [OLD, OLD[1:]])
+def test_a_host_needs_no_address_of_an_hsm_that_is_being_deleted(fleet: Fleet, addresses) -> None:
+    leaving, *others = fleet.plane.held[CLUSTER].hsms
+    hsms = (replace(leaving, state=HsmState.DELETE_IN_PROGRESS), *others)
+    fleet.plane.held[CLUSTER] = replace(fleet.plane.held[CLUSTER], hsms=hsms)
+    fleet.clients.hosts["app1"] = addresses
+    printed = fleet.run("client", "check", "-o", "json").out + fleet.run("status", "-o", "json").out
+    assert "missing: " not in printed
+    assert "not in the cluster" not in printed

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from pathlib import PurePosixPath
 
-from hsmctl.aws.cluster import Hsm
+from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import FindingLevel
@@ -316,14 +316,16 @@ def _check_addresses(entry: ConfiguredCluster, client: ExpectedClient) -> tuple[
     outdated = ", ".join(sorted(configured - expected))
     if configured.isdisjoint(expected):
         return FindingLevel.BAD, f"none of the configured addresses is an HSM of the cluster: {outdated}"
+    leaving_hsms = [hsm for hsm in client.hsms if hsm.state is HsmState.DELETE_IN_PROGRESS]
+    missing = expected.difference(configured, expected_addresses(leaving_hsms, entry.addresses))
     differences = []
     if configured - expected:
         differences.append(f"not in the cluster: {outdated}")
-    if expected - configured:
-        differences.append(f"missing: {', '.join(sorted(expected - configured))}")
+    if missing:
+        differences.append(f"missing: {', '.join(sorted(missing))}")
     if differences:
         return FindingLevel.WARN, "; ".join(differences)
-    return FindingLevel.OK, f"all {len(expected)}"
+    return FindingLevel.OK, f"all {len(configured)}"
 
 
 def _check_ca(
