@@ -68,7 +68,7 @@ _REPLACED_WITHIN = timedelta(minutes=10)
 class Hsms(Service):
     """Plans changes of the HSMs of a cluster, and runs their steps."""
 
-    def plan_add(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers) -> Plan:
+    def plan_add(self, cluster: Cluster, zones: Sequence[str], waivers: Waivers, *, are_named: bool = False) -> Plan:
         """Add one HSM in each of `zones`, one after the other; a zone can be repeated.
 
         Raises:
@@ -77,7 +77,7 @@ class Hsms(Service):
         check_may_add(cluster, zones)
         title = f"add {counted(len(zones), 'HSM')} to {cluster.cluster_id}"
         steps = self._addition_steps(cluster, zones, waivers)
-        warnings = tuple(self.use(HsmZones).doubts(cluster).warnings(zones))
+        warnings = tuple(self.use(HsmZones).doubts(cluster).warnings(zones, are_named=are_named))
         return self._plan(title, cluster, steps, joining=len(zones), warnings=warnings)
 
     def plan_remove(self, cluster: Cluster, names: Sequence[str], waivers: Waivers) -> Plan:

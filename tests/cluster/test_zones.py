@@ -144,3 +144,8 @@ def test_cluster_up_is_finished_in_the_other_zones(tmp_path, lacking):
     assert region.run(*UP).code == ExitCode.OK
     (cluster,) = region.plane.held.values()
     assert len(cluster.active_hsms) == 3
+
+
+def test_adding_to_a_named_zone_says_nothing_of_another(region):
+    region.listed = {FIRST, THIRD}
+    assert f"CloudHSM in {LACKING}" not in region.run(f"hsm add --zone {FIRST}").err

@@ -80,7 +80,8 @@ def add_hsms(
             blocked = session.blocked_zones(connection, selected)
             avoided = connection.use(HsmZones).doubts(selected).avoided
             new_zones = emptiest_zones(selected, count or 1, hsms.old_addresses(selected), blocked, avoided)
-        return session.with_guards(connection, hsms.plan_add(selected, new_zones, waivers), waivers)
+        addition = hsms.plan_add(selected, new_zones, waivers, are_named=bool(zones))
+        return session.with_guards(connection, addition, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 

@@ -32,12 +32,12 @@ class ZoneDoubts:
         zones = tuple(self.reasons)
         return zones[1:] if len(zones) == len(self.cluster.subnets) else zones
 
-    def warnings(self, new_zones: Collection[str]) -> Iterator[str]:
-        """Yield what a plan says that creates HSMs in these zones."""
+    def warnings(self, new_zones: Collection[str], *, are_named: bool = False) -> Iterator[str]:
+        """Yield what a plan says that creates HSMs in these zones. If the operator named them, none was avoided."""
         for zone, reason in self.reasons.items():
             if zone in new_zones:
                 yield f"{reason}, so it may refuse the new HSM there"
-            elif new_zones:
+            elif new_zones and not are_named:
                 yield f"{reason}, so that AZ gets no new HSM"
 
 
