@@ -207,13 +207,16 @@ def words(form: Form, filled: FieldValues) -> tuple[str, ...]:
 
 def command_line(form: Form, filled: FieldValues, begin: Sequence[str] = ()) -> str:
     """Return the same command for a shell, with placeholders for missing values."""
-    blank = {
-        field.name: ((field.option.removeprefix("--") or field.name).upper(),)
-        for field in form.fields
-        if field.required
-    }
+    blank = {field.name: (_placeholder(field),) for field in form.fields if field.required}
     given = {name: values for name, values in filled.items() if any(values)}
     return shlex.join(("hsmctl", *begin, *form.path, *words(form, {**blank, **given})))
+
+
+def _placeholder(field: Field) -> str:
+    """Return the word for a missing value; an option has the one of its help."""
+    if field.option and field.takes.isalpha() and field.takes.isupper():
+        return field.takes
+    return (field.option.removeprefix("--") or field.name).upper()
 
 
 def _option(field: Field, values: Sequence[str]) -> Iterator[str]:

@@ -157,7 +157,9 @@ class ClusterProgress:
             verified = Mark.PROVED
         else:
             verified = Mark.UNPROVEN
-        marks = {Stage.VERIFY: verified, Stage.CLIENT: Mark.UNPROVEN, Stage.USERS: Mark.UNPROVEN}
+        marks = {Stage.CLIENT: Mark.UNPROVEN}
+        if not cluster.source_backup_id:  # a backup takes the place of these steps
+            marks |= {Stage.VERIFY: verified, Stage.USERS: Mark.UNPROVEN}
         return {stage: marks.get(stage, Mark.REPORTED) for stage, holds in reached.items() if holds}
 
 

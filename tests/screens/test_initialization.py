@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 from hsmctl.screens.frame.plan_change import _show_result, confirm_and_apply, cover_and_run
+from hsmctl.screens.state.cluster_progress import ClusterProgress
+from hsmctl.screens.state.cluster_progress import Stage as ClusterStage
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.known_facts import KnownFacts
 from hsmctl.screens.views.initialization.steps import count_line
@@ -19,6 +21,7 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.evidence import Ok
+from hsmctl.base.marks import Mark
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step
@@ -232,3 +235,10 @@ def test_an_activated_cluster_is_not_judged_by_the_backups_from_before() -> None
     fleet = known.judge(FleetState(account="", region="", clusters=(three_hsms(),)), aws_context(), NOW)
     assert fleet.problems[CLUSTER] == ()
     assert CLUSTER not in fleet.statuses
+
+
+@pytest.mark.parametrize(("backup", "mark"), [("backup-a2b3c4d5e6f", Mark.REPORTED), ("", Mark.UNPROVEN)])
+@pytest.mark.parametrize("step", [ClusterStage.VERIFY, ClusterStage.USERS])
+def test_a_restore_leaves_no_step_open_that_its_backup_replaces(step: ClusterStage, backup: str, mark: Mark) -> None:
+    progress = ClusterProgress(cluster=replace(three_hsms(), source_backup_id=backup))
+    assert progress.passed[step] is mark

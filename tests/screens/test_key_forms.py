@@ -13,8 +13,9 @@ from hsmctl.screens.state.form_wording import error_in_form
 from hsmctl.screens.state.key_actions import why_unfit_for
 from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyRow
 from hsmctl.screens.widgets.plan_text import check_lines
+from support.command_run import hsmctl
 from support.token import token_fake
-from support.world import World, aes, aws_context, three_hsms
+from support.world import HSMS, World, aes, aws_context, three_hsms
 
 from hsmctl.app import forms
 from hsmctl.app.form_fields import command_line, settled
@@ -25,6 +26,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.hints import ADD_CLIENT, SET_CUSTOMER_CA, SET_PRICE
 from hsmctl.change.rules.precondition import Precondition
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.token.rules.key import Identity, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, USES, attributes_for
@@ -302,3 +304,37 @@ def test_set_offers_only_what_fits_the_key():
 def test_sharing_asks_only_for_the_users(verb):
     form, _ = _filled_in(verb, users="bob")
     assert [field.label for field in form.shown if not field.rare] == ["Users"]
+
+
+def test_the_command_line_says_what_a_missing_value_is():
+    assert command_line(forms.form(["key", "share"]), {}).endswith("--with USER")
+
+
+@pytest.mark.parametrize(
+    ("verb", "entered", "shown"),
+    [
+        ("derive", {"result": "key"}, "web-09-derived"),
+        ("derive", {"result": "file"}, "web-09.secret: 32 bytes"),
+        ("set", {"attributes": "sign=true"}, "Done: change web-09"),
+    ],
+)
+def test_a_token_accepts_what_the_form_submits(verb, entered, shown, tmp_path):
+    world = World(keys=(aes("web-09"),))
+    tokens = (TokenEntry(name=HSMS[0], module="/lib/hkdf.so"),)
+    _, line = _filled_in(verb, "AES", object_class=ObjectClass.SECRET, **entered)
+    ran = hsmctl(world, "key", verb, *line.split(), context=replace(aws_context(), tokens=tokens), folder=tmp_path)
+    assert ran.code == 0, ran.err
+    assert shown in ran.out
+
+
+def test_the_form_shares_a_key(tmp_path):
+    world = World(keys=(aes("web-09"),))
+    cluster = world.consoles.cluster
+    for users in cluster.users.values():
+        users["bob"] = users["crypto_user"]
+    attributes = {"class": "secret-key", "label": "web-09", "id": f"0x{aes('web-09').identity.key_id.hex()}"}
+    key = ReportedKey(reference="0x01", label="web-09", object_class="secret-key", coverage="full")
+    cluster.keys = (replace(key, owners={"crypto_user": "full"}, attributes=attributes),)
+    _, line = _filled_in("share", "AES", object_class=ObjectClass.SECRET, users="bob")
+    ran = hsmctl(world, "key", "share", *line.split(), folder=tmp_path)
+    assert cluster.keys[0].shared == {"bob": "full"}, ran.err

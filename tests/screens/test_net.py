@@ -193,5 +193,20 @@ async def test_a_blocked_path_stays_blocked_when_its_test_fails(is_blocked_in_aw
             assert "app1 cannot reach any of the 3 HSMs" in stage.line("× BLOCKED"), stage.text
 
 
+async def test_a_client_without_a_login_is_named_as_not_tested(tmp_path) -> None:
+    world = healthy()
+    world.prober = ProbingHost()
+    world.prober.answer = ProbeAnswer.OPEN_TLS_SERVER
+    host = world.context.clients[0]
+    context = replace(world.context, clients=(host, ClientEntry(name="batch", source=host.source)))
+    async with staged(world.hsmctl(context, folder=tmp_path), (120, 40), every=NEVER) as stage:
+        await stage.press("n")
+        await stage.sees("Path ")
+        await stage.press("c")
+        await stage.settle()
+        assert "REACHED" not in stage.text
+        await stage.sees("Did not test batch")
+
+
 def _source(client: Client) -> str:
     return str(client.address or client.cidr or client.name)

@@ -150,6 +150,12 @@ def test_the_id_from_an_alarm_opens_that_cluster():
     assert named_screen([CLUSTER]) == ("overview", CLUSTER)
 
 
+async def test_a_cluster_with_the_name_of_a_screen_can_be_opened():
+    async with staged(World().hsmctl(), first_screen=named_screen(("overview", "lab"))) as stage:
+        await stage.sees("Overview", "lab")
+        assert stage.app.current_screen.cluster.cluster_id == CLUSTER
+
+
 async def test_f_fixes_no_key_while_another_is_marked():
     async with opened(World([aes("a-loose", extractable=True), aes("b-loose", extractable=True)])) as stage:
         await stage.press("K")

@@ -40,7 +40,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import counted, shortened
+from hsmctl.base.text_format import counted, shortened, some
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.finding import PairResult
@@ -409,7 +409,10 @@ class NetScreen(ClusterBaseScreen):
         """Probe in the background and show results as they arrive."""
         connection = self.session.connection
         cluster = self.cluster
-        clients = [entry.name for entry in connection.context_of(cluster).clients if entry.remote]
+        entries = connection.context_of(cluster).clients
+        clients = [entry.name for entry in entries if entry.remote]
+        if untested := [entry.name for entry in entries if not entry.remote]:
+            self.warn(f"Did not test {some(untested)}, where hsmctl has no login.")
         targets = probe_targets(cluster, (2223,))
         self._reachability = replace(self._reachability, answers={})
         self._probed_in = self.session.epoch
