@@ -305,6 +305,7 @@ def test_a_host_that_was_skipped_for_its_ca_is_a_problem_until_it_connects():
     typed("sync check")
     assert "app1 did not connect to the HSMs" in typed("status --no-reach").out
     world.consoles.cluster.trusted_cas.clear()
+    assert typed("status --no-reach").code == 1
     typed("sync check")
     assert "app1 did not connect to the HSMs" not in typed("status --no-reach").out
 
