@@ -175,6 +175,7 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
     found = {name: str(folder / place) for name, place in places.items()} | aws
     found |= {"PATH": f"{folder}:{Path(sys.executable).parent}:{os.environ['PATH']}", "LANG": "C.UTF-8"}
     found[fork_server.VARIABLE] = os.environ[fork_server.VARIABLE]
+    found |= {name: value for name, value in os.environ.items() if name.startswith("LD_")}  # as the fork server has
     command = [sys.executable, Path(__file__).with_name("shell_server.py"), folder]
     with subprocess.Popen(command, env=found, stdout=subprocess.PIPE) as server:
         try:

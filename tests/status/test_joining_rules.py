@@ -199,7 +199,7 @@ def test_of_two_stored_results_about_one_key_the_newer_counts():
 def test_stored_sentences_stay_apart_and_name_their_check():
     known = [said("users", "", "z"), said("client", "a", "x"), said("client", "a", "y")]
     check_client = f"hsmctl client check a --cluster {CLUSTER}"
-    assert [str(each.remedy.fix) for each in problems(*known)] == [
+    assert [str(problem.remedy.fix) for problem in problems(*known, clients=frozenset({"a"}))] == [
         check_client,
         check_client,
         f"hsmctl sync check {CLUSTER}",

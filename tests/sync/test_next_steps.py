@@ -243,7 +243,7 @@ def test_no_change_of_hsms_is_due_beside_an_interrupted_operation():
 
 def test_an_interrupted_operation_is_listed_before_the_client_that_it_left_outdated():
     outdated = said("addresses", "app1", "app1 lacks an address")
-    problems = judged(outdated, hold=None, open_operations=Ok(["01ABC"]))
+    problems = judged(outdated, hold=None, open_operations=Ok(["01ABC"]), clients=frozenset({"app1"}))
     verbs = [problem.remedy.fix.command.verb for problem in problems if problem.remedy.fix.command]
     assert verbs.index("operation resume") < verbs.index("client configure")
 
