@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date
 from fnmatch import fnmatchcase
 
@@ -36,6 +36,12 @@ class Waiver:
     def covers(self, names: Iterable[str]) -> bool:
         """Return whether it is about something that has one of these names."""
         return self.about == "*" or any(fnmatchcase(name, self.about) for name in names if name)
+
+    def for_cluster(self, cluster_id: str, name: str, subjects: Iterable[str]) -> Waiver:
+        """Return it with the id if it names this cluster, and none of the `subjects`, such as its keys or users."""
+        if self.covers([name]) and not self.covers(subjects):
+            return replace(self, about=cluster_id)
+        return self
 
 
 def longest_waiver(waivers: Iterable[Waiver], rule_id: str, names: Collection[str]) -> Waiver | None:

@@ -17,7 +17,7 @@ from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.key_age import KeyOrigins, check_origins, journal_origins
 from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, judge
 from hsmctl.key.rules.lint_rules import Doubt
-from hsmctl.key.rules.lint_waivers import apply_waivers
+from hsmctl.key.rules.lint_waivers import apply_waivers, key_name
 from hsmctl.token.rules.replica import Replica
 
 _NO_CLUSTER = {"KY-09": "keys on a token have a single user, and PKCS#11 has no approvals"}
@@ -43,12 +43,18 @@ class KeyLinter(Service):
         cluster = self._cluster(all_keys.replica)
         if cluster and not cluster.source_backup_id:
             records = replace(records, cluster_created=cluster.created)
-        return self.waive(judge(all_keys.inventory.keys, wanted, records), all_keys.replica, cluster)
+        return self.waive(judge(all_keys.inventory.keys, wanted, records), all_keys, cluster)
 
-    def waive(self, result: LintResult, replica: Replica, cluster: Cluster | None) -> LintResult:
+    def waive(self, result: LintResult, all_keys: AllKeys, cluster: Cluster | None) -> LintResult:
         """Return the result without what the context's waivers accept for this cluster or token."""
-        names = (replica.cluster_id or replica.name, cluster.name if cluster else "")
-        return apply_waivers(result, self.context.waivers, names, self.clock.now().date())
+        place = all_keys.replica.cluster_id or all_keys.replica.name
+        waivers = self.context.waivers
+        if cluster and waivers:
+            subjects = [key_name(key) for key in all_keys.inventory.keys]
+            if all_keys.scope:
+                subjects += all_keys.scope.unlisted_users
+            waivers = tuple(waiver.for_cluster(place, cluster.name, subjects) for waiver in waivers)
+        return apply_waivers(result, waivers, [place], self.clock.now().date())
 
     def _cluster(self, replica: Replica) -> Cluster | None:
         """Return the cluster behind a token, if the context reaches AWS."""

@@ -400,7 +400,7 @@ def _violations(
         records = replace(records, reports=reports)
     by_key = defaultdict(list)
     result = judge(all_keys.inventory.keys, LintOptions(), records)
-    for violation in connection.use(KeyLinter).waive(result, all_keys.replica, cluster).findings:
+    for violation in connection.use(KeyLinter).waive(result, all_keys, cluster).findings:
         by_key[_distinct(violation.key)].append(violation)
     return dict(by_key)
 

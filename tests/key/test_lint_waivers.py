@@ -92,3 +92,13 @@ def test_keys_that_may_be_older_are_unknown_until_they_are_accepted(audit, shape
 
 def test_the_waiver_of_unknown_ages_accepts_no_violation(audit):
     assert audit("KY-01", waiver("KY-*", "unknown-age")).code == ExitCode.NO
+
+
+@pytest.mark.parametrize(("about", "label"), [("orders", "orders"), ("ord*", "orders-legacy")])
+def test_the_waiver_of_a_key_does_not_cover_a_cluster_that_is_named_like_it(audit, about, label):
+    assert audit("KY-01", waiver("KY-01", about), last_key=replace(PINS, label=label)).code == ExitCode.NO
+
+
+def test_the_waiver_of_a_key_that_passes_covers_no_other_key(audit):
+    namesake = replace(PINS, label="orders", attributes=OWN.attributes)
+    assert audit("KY-01", waiver("KY-*", "orders"), last_key=namesake).code == ExitCode.NO

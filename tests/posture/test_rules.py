@@ -538,3 +538,12 @@ def test_users_behind_a_silent_client_host_have_not_been_removed():
     )
     assert differences(old, new) == ()
     assert f"user of {CLUSTER}: app1 is down" in not_compared(old, new)
+
+
+@pytest.mark.parametrize(("name", "outcome"), [("dave", PostureOutcome.WAIVED), ("orders", PostureOutcome.BROKEN)])
+def test_a_waiver_means_a_user_before_a_cluster_of_that_name(name, outcome):
+    facts = {
+        **users(*ADMINS, admin(name, mfa=""), admin("erin", mfa="")),
+        "cluster": replace(CLUSTER_WELL.cluster, tags={"Name": "orders"}),
+    }
+    assert results(facts, (waiver("US-04", "orders", 9),))["US-04"].outcome is outcome

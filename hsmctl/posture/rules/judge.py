@@ -219,15 +219,20 @@ def _judge_rules(
     only: Sequence[str],
 ) -> tuple[PostureResult, ...]:
     cluster_id = scope if isinstance(facts, ClusterFacts) else None
-    scope_names = [scope, facts.cluster.name] if isinstance(facts, ClusterFacts) else [scope]
     results = []
     for rule_id, check in checks.items():
         if only and rule_id not in only:
             continue
         rule = EVERY_RULE[rule_id]
+        observations = tuple(_run_check(check, facts))
+        own_waivers = waivers
+        # The lint has already applied waivers by name to listed keys; only it knows every label.
+        if isinstance(facts, ClusterFacts) and not (rule_id in KEY_RULES and isinstance(facts.keys, Ok)):
+            subjects = [observation.about for observation in observations]
+            own_waivers = [waiver.for_cluster(scope, facts.cluster.name, subjects) for waiver in waivers]
         seen = tuple(
-            _with_fix(with_waiver(observation, rule_id, scope_names, waivers, facts.at), rule, cluster_id)
-            for observation in _run_check(check, facts)
+            _with_fix(with_waiver(observation, rule_id, [scope], own_waivers, facts.at), rule, cluster_id)
+            for observation in observations
         )
         order = list(PostureOutcome)
         ranked = tuple(sorted(seen, key=lambda observation: order.index(observation.outcome)))
