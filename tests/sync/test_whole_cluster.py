@@ -340,3 +340,13 @@ def test_a_silent_aws_is_given_only_the_shortest_time_limit(world):
     with pytest.raises(Unreachable):
         connection.use(SyncChecks).check(target, SyncRequest())
     assert connection.time_limit == 10.0
+
+
+@pytest.mark.parametrize("accepted", [(), ("payments",)])
+def test_a_failed_listing_stops_a_removal_even_if_checks_accept_it(world, accepted):
+    line = f"hsm remove {HSMS[1]} --dry-run"
+    context = world.context("payments", count_only_users=accepted)
+    assert world.run(line, context).code == 0
+    (world.folder / "payments.password").unlink()
+    assert world.run(line, context).code == 5
+    assert world.run(f"{line} --allow-unequal test", context).code == 0

@@ -256,6 +256,9 @@ def why_incomplete(report: CoverageReport) -> str:
         )
     if EvidenceLevel.LOGIN in evidence.failures:
         return evidence.failures[EvidenceLevel.LOGIN]
+    for other in evidence.unlisted:
+        if other.accepted and other.has_failed and other.user in evidence.unlisted_owners:  # only checks accept that
+            return f"{other.user}: {other.why}"
     if not evidence.reaches_all:
         return f"{evidence.host} is connected to {evidence.connected} of {evidence.members} HSMs"
     for finding in report.findings:
