@@ -39,7 +39,7 @@ class AllClusterChecks(Service):
         """Check the clusters, and return their outcomes by id; `age` is the used part of the time limit, in seconds.
 
         Raises:
-            Conflict: there is no cluster, so that a job in the wrong region does not pass.
+            Conflict: there is no cluster to check, so that a job in the wrong region does not pass.
         """
         request = replace(request, via=request.via or self._plain_level(request))
         choose_sources(self.context, request, None)  # refuses wrong options once, and not in every row
@@ -61,6 +61,9 @@ class AllClusterChecks(Service):
             cluster_ids, lambda name: self._check_one(name, request, deadline), clock=self.clock, deadline=deadline
         ):
             outcomes[cluster_id] = outcome.error if isinstance(outcome, Failed) else outcome.value
+        if all(isinstance(outcome, Skipped) for outcome in outcomes.values()):
+            why = f"{clusters[0].cluster_id} was skipped, because {self._why_skipped(clusters[0])}"
+            raise Conflict("no cluster was checked", why, Command("cluster list", cluster=None))
         return outcomes
 
     def _plain_level(self, request: SyncRequest) -> EvidenceLevel:

@@ -177,3 +177,10 @@ def test_options_that_do_not_fit_are_refused(world, options):
 def test_a_context_of_tokens_is_refused(world):
     world.context = Context(name="site", tokens=(TokenEntry(name="a", module="/lib/a.so"),))
     assert world.run(*CHECK).code == 2
+
+
+def test_a_check_that_skips_every_cluster_fails(world):
+    del world.plane.held[CLUSTER]
+    world.plane.held[SECOND] = replace(world.plane.held[SECOND], state=ClusterState.DELETE_IN_PROGRESS)
+    assert world.run(*CHECK).code == 5
+    assert world.run(*CHECK, "-o", "nagios").code == 3
