@@ -18,6 +18,7 @@ from hsmctl.key.io.certificates import (
     cluster_certificate,
     self_signed_certificate,
     signing_request,
+    validity_period,
 )
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_pairs import (
@@ -265,7 +266,7 @@ def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
     public_key = certified_key(der)
     if not public_key:
         return ()
-    facts = certificate_facts(der)
+    start, end = validity_period(der)
     certificates = token.objects.find({"class": 1})
     warnings = []
     for other in certificates:
@@ -274,12 +275,12 @@ def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
         other_der = token.objects.values(other).get("value", b"")
         if certified_key(other_der) != public_key:
             continue
-        renewed = certificate_facts(other_der)
-        if renewed.not_before > facts.not_before or renewed.not_after > facts.not_after:
+        other_start, other_end = validity_period(other_der)
+        if other_start > start or other_end > end:
             name = label_naming(other, certificates) or exact_uris(certificates)(other)
             warnings.append(
-                f"this certificate expires on {facts.not_after[:10]}, and its key also has {other.identity}, valid "
-                f"from {renewed.not_before[:10]} to {renewed.not_after[:10]}: "
+                f"this certificate expires on {end.date()}, and its key also has {other.identity}, valid "
+                f"from {other_start.date()} to {other_end.date()}: "
                 + Command("key cert export", name, cluster=SAME_CLUSTER)
             )
     return tuple(warnings)

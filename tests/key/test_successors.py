@@ -8,6 +8,7 @@ import pytest
 from support.key.key_token import working_in
 
 from hsmctl.base.errors import DeviceError, ExitCode
+from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.labels import public_label_like
 from hsmctl.key.rules.ssh_agent_messages import parse_request, with_length
 from hsmctl.key.ssh_agent import SshAgents
@@ -94,3 +95,15 @@ def test_a_renewed_certificate_with_another_id_is_named(world):
     (renewed,) = objects.find({"label": b"mail-renewed"})
     objects.change(renewed, {"id": b"other"})
     assert "hsmctl key cert export mail-renewed" in world.key("cert export mail").err
+
+
+def test_a_certificate_whose_subject_cannot_be_read_stops_no_export(world):
+    world.key("generate ec --label legacy")
+    world.key("selfsign legacy --subject CN=Zurich --out legacy.crt")
+    world.key("cert import legacy.crt --label legacy")
+    (certificate,) = KeyFormats().certificates(Path("legacy.crt").read_bytes())
+    in_latin1 = certificate.template["value"].replace(b"\x0c\x06Zurich", b"\x14\x06Z\xfcrich")
+    world.real["alpha"].objects.create({**certificate.template, "label": b"latin1", "token": True, "value": in_latin1})
+    world.key("cert export latin1 --format der --out latin1.der")
+    assert Path("latin1.der").read_bytes() == in_latin1
+    assert world.key("cert export legacy").out == Path("legacy.crt").read_text()

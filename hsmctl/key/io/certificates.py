@@ -96,6 +96,12 @@ def certified_key(der: bytes) -> bytes:
     return public.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
+def validity_period(der: bytes) -> tuple[datetime, datetime]:
+    """Return when a certificate with a `certified_key` begins and ends, even if its names cannot be read."""
+    certificate = x509.load_der_x509_certificate(der)
+    return certificate.not_valid_before_utc, certificate.not_valid_after_utc
+
+
 def certificate_facts(der: bytes) -> CertificateFacts:
     """Read the fields of a certificate.
 
