@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -18,11 +19,11 @@ from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnsw
 from hsmctl.app.form_labels import field_help, field_label, form_title
 from hsmctl.app.plans import blocked_zones, end_if_parked, playbook_of, with_guards, with_warnings
 from hsmctl.app.root import MODULES, complaint
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.output import Output
 from hsmctl.cli.parameters import Completed, OutputPath, current_names, is_rare
-from hsmctl.cli.session import Session
+from hsmctl.cli.session import Session, shell_context_of_ui
 from hsmctl.cli.verb import Noun, Shared, Verb
 
 if TYPE_CHECKING:
@@ -90,6 +91,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     )
     session.connection = session.without_context = connection
     session.hand_over = found.append
+    session.out.shell_context = lambda: replace(shell_context_of_ui(connection.context), typed=session.typed_command)
     arguments = [*(_break_glass(connection, form)), *words(form, filled)]
     try:
         with command.make_context(" ".join(("hsmctl", *form.path)), arguments, obj=session) as context:
@@ -98,6 +100,9 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         code = end.exit_code
     except click.ClickException as error:
         raise complaint(error) from error
+    except HsmctlError as error:
+        error.hint = session.out.runnable(error.hint)
+        raise
     finally:
         if not found:
             connection.answers.forget()

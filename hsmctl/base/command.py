@@ -45,6 +45,7 @@ _CONTEXT_OPTIONS = ("--context", "--region")
 _TOKEN_OPTIONS = ("--on", "--crypto-user")
 _CONFIRM = "--confirm"
 _NEXT_CLAUSE = re.compile(r"[,;] (?=(?:or|if|then|else)\b)")
+_REMARK = re.compile(r", (?=\w)")
 
 
 class Blank(str):
@@ -280,7 +281,7 @@ def advice_lines(label: str, text: str) -> list[str]:
     for part in parts_of(text):
         if isinstance(part, Command | AwsCommand):
             has_command = True
-        elif has_command and (clause := _NEXT_CLAUSE.search(part)):
+        elif has_command and (clause := _REMARK.match(part) or _NEXT_CLAUSE.search(part)):
             lines[-1] += part[: clause.start()]
             lines.append(" " * len(label) + part[clause.end() :])
             has_command = False

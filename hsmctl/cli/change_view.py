@@ -172,7 +172,8 @@ def plan_lines(plan: PlanShown, names: ClusterNames, *, wide: bool = False) -> I
     for precondition in dict.fromkeys((*plan.preconditions, *of_steps)):
         yield from _precondition_lines(precondition, wide=wide)
     yield from map(_step_line, plan.steps)
-    yield from (f"warning: {warning}" for warning in dict.fromkeys(plan.warnings))
+    for warning in dict.fromkeys(plan.warnings):
+        yield from advice_lines("warning: ", warning)
     if plan.cost:
         yield f"cost: {plan.cost}"
 

@@ -289,7 +289,8 @@ class Output:
 
     def _warn(self, warnings: Iterable[str]) -> None:
         for warning in warnings:
-            self.say(f"warning: {warning}")
+            for line in advice_lines("warning: ", warning):
+                self.say(line)
 
     def write(self, line: str) -> None:
         """Write a line to standard output as it is."""

@@ -81,6 +81,8 @@ class Session:
     """Whether the command ends after one answer, so that it need not ask AWS the same twice."""
     passphrase_option: str = ""
     """The option of the running command for a file with the passphrase of a key; empty if it has none."""
+    default_admin: str = ""
+    """The admin that the running command logs in as because --admin was not typed."""
     typed_command: Command | None = None
     """The running command as it was typed, without secrets and the options that choose the context."""
     _account: str | None = None
@@ -395,7 +397,10 @@ class Session:
         file = self._text("passphrase_file")
         if file and prompt.kind is PromptKind.PASSPHRASE:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
-        return ask(prompt, self._without_terminal(prompt))
+        hint = self._without_terminal(prompt)
+        if prompt.kind is PromptKind.PASSWORD and prompt.owner == self.default_admin:
+            hint += ", or log in as another admin with --admin NAME"
+        return ask(prompt, hint)
 
     def _mfa_code(self, prompt: Prompt) -> Secret:
         """Ask for it; the time that this takes does not count towards the time limit."""
@@ -457,6 +462,14 @@ def shell_context_of(context: Context, flags: Flags) -> ShellContext:
         },
         profiles_by_account={account: entry.profile for account, entry in context.accounts.items()},
     )
+
+
+def shell_context_of_ui(context: Context) -> ShellContext:
+    """Return what a suggested command needs to work in a context of the UI, whose region may have been switched."""
+    flags = Flags(context=context.name, profile=context.profile, region=context.region)
+    if context.kind is ContextKind.LAB:
+        flags = Flags(lab=True)
+    return shell_context_of(context, flags)
 
 
 def split_names(text: str | None) -> list[str]:

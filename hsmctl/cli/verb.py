@@ -266,6 +266,8 @@ def verb(
             if not repeats and any(isinstance(parameter, TimeLimit) for parameter in command.params):
                 session.time_limit = cast("float | None", named["deadline"])
             context = click.get_current_context()
+            if context.get_parameter_source("admin") is click.core.ParameterSource.DEFAULT:
+                session.default_admin = str(named["admin"])
             option_names = (name for parameter in context.command.params for name in parameter.opts)
             session.passphrase_option = next((name for name in option_names if name.endswith("passphrase-file")), "")
             is_quiet = repeats or ("-" in named.values() and os.isatty(0))  # the line would overwrite typed input

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from hsmctl.base.settings import Context, ContextKind, Flags
-from hsmctl.cli.session import shell_context_of
+from hsmctl.base.settings import Context
+from hsmctl.cli.session import shell_context_of_ui
 from hsmctl.cli.suggestions import with_runnable_commands
 
 T = TypeVar("T")
@@ -13,7 +13,4 @@ T = TypeVar("T")
 
 def for_shell(document: T, context: Context, cluster_id: str | None = None) -> T:
     """Return the document or text with commands for this context, whose region may have been switched in the UI."""
-    flags = Flags(context=context.name, profile=context.profile, region=context.region)
-    if context.kind is ContextKind.LAB:
-        flags = Flags(lab=True)
-    return with_runnable_commands(document, shell_context_of(context, flags), cluster_id)
+    return with_runnable_commands(document, shell_context_of_ui(context), cluster_id)

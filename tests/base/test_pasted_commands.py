@@ -44,3 +44,8 @@ def test_every_named_log_includes_the_files_with_a_date():
     sources = [path for path in Path(hsmctl.__file__).parent.rglob("*.py") if "lab" not in path.parts[-3:]]
     endings = re.findall(r"/opt/cloudhsm/run/\S+?\.log(.)", "".join(path.read_text() for path in sources))
     assert set(endings) == {"*", "."}
+
+
+def test_a_remark_after_a_comma_has_its_own_line():
+    advice = Command("doctor", cluster=None) + ", for a bug report"
+    assert advice_lines("next: ", advice) == ["next: hsmctl doctor", "      for a bug report"]

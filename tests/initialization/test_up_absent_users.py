@@ -39,3 +39,9 @@ def test_the_cluster_is_finished_and_the_advised_command_makes_its_check_pass(tm
     command = re.findall(r"hsmctl (user create .*)", ran.err)[-1]
     assert region.run(*command.split(), context=WITH_BILLING).code == 0
     assert "billing" in region.run(*check, "-o", "json", context=WITH_BILLING).document["data"]["as_users"]
+
+
+def test_a_command_in_a_warning_ends_its_line(tmp_path: Path) -> None:
+    ran = EmptyRegion(tmp_path).run(*UP, context=WITH_BILLING)
+    lines = [line for line in ran.err.splitlines() if line.startswith("warning: crypto_users")]
+    assert [line.endswith("crypto_users ''") for line in lines] == [True, True]  # in the plan and in the result

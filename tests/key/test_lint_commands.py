@@ -115,3 +115,8 @@ def test_the_step_that_several_keys_share_names_the_context() -> None:
     ran = hsmctl(world, "key", "lint", "--rule", "KY-01", "--profile", "ops")
     (step,) = (line for line in ran.out.splitlines() if "key set KEY" in line)
     assert "--profile ops" in step
+
+
+def test_no_remark_stands_in_the_line_of_a_command() -> None:
+    lines = hsmctl(hostile(), "key", "lint", "--rule", "KY-03").out.splitlines()
+    assert "        which cannot be undone" in lines

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -274,7 +275,7 @@ def _step_lines(steps: str) -> Iterator[str]:
         if isinstance(part, Advice):  # a command stays whole, so that it gets its context when it is written
             line += part
             continue
-        ending, *beginnings = part.split("; ")
+        ending, *beginnings = re.split("^, |; ", part)
         line += ending
         for beginning in beginnings:
             yield line

@@ -1,0 +1,40 @@
+"""A command that the UI advises reaches the UI's context from a shell."""
+
+import pytest
+from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
+from support.hostile_labels import hostile
+from support.screens.stage import opened
+from support.world import World, aws_context
+
+from hsmctl.app import forms
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Conflict
+
+
+def test_the_error_of_a_form_names_the_context():
+    with pytest.raises(Conflict) as raised:
+        forms.fill(World().hsmctl(aws_context()), forms.form(("cluster", "show")), {"cluster": ("nowhere",)})
+    assert "hsmctl cluster list --context prod" in raised.value.hint
+
+
+def test_the_result_of_a_form_names_the_context():
+    answer = forms.fill(hostile().hsmctl(), forms.form(("key", "lint")), {})
+    assert {"--lab" in line for line in answer.lines if "hsmctl key set" in line} == {True}
+
+
+@pytest.mark.parametrize("is_planning", [True, False])
+async def test_the_error_of_a_change_names_the_context(is_planning):
+    def refuse():
+        raise Conflict("refused", "", Command("hsm add", cluster="orders"))
+
+    async def change(window):
+        if is_planning:
+            await confirm_and_apply(screen, window, refuse)
+        else:
+            refuse()
+
+    async with opened() as stage:
+        screen = stage.app.current_screen
+        cover_and_run(screen, change)
+        await stage.sees("refused")
+        assert "hsmctl hsm add orders --lab" in stage.messages
