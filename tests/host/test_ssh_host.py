@@ -271,7 +271,7 @@ def test_a_refusal_says_how_many_keys_of_the_agent_were_tried(server: Sshd, tmp_
     others = [make_key(tmp_path / f"other{number}") for number in range(8)]
     config = server.client_config("app1").replace(str(server.user_key), str(tmp_path / "none"))
     with agent(tmp_path, *others) as path, ExitStack() as stack:
-        with pytest.raises(Denied, match="5 keys were refused; only 5 keys are tried"):
+        with pytest.raises(Denied, match="5 keys were refused; hsmctl itself tries only 5"):
             connect(tmp_path, stack, {"app1": f"IdentityAgent {path}\n{config}"})
         with pytest.raises(Denied, match="there is no usable key"):
             connect(tmp_path, stack, {"app1": f"IdentityAgent {path}\nIdentitiesOnly yes\n{config}"})

@@ -111,7 +111,7 @@ def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> N
         for number, key in enumerate(offers.in_order(agent)):
             if number == ATTEMPTS:
                 offers.left_out.append(
-                    f"only {ATTEMPTS} keys are tried: select one with IdentitiesOnly and IdentityFile"
+                    f"hsmctl itself tries only {ATTEMPTS}: select one with IdentitiesOnly and IdentityFile"
                 )
                 break
             if _is_accepted(transport, settings, key, login_deadline):
