@@ -17,6 +17,7 @@ from hsmctl.screens.views.cluster.screen import FORMS
 from hsmctl.screens.views.key.screen import KEYS
 from hsmctl.screens.views.kms import KMS_FORMS
 from hsmctl.screens.widgets.form_window import FormWindow
+from support.sample_cluster import seed_keys
 from support.screens.random_use import confine
 from support.screens.random_user import ODD_TEXTS
 from support.screens.stage import Stage, staged
@@ -122,6 +123,8 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "check": ("", _checked),
         "mark_all": ("", "5 marked"),
         **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in KEYS if each.form},
+        "export": ("", "$ hsmctl --lab key wrap"),
+        "set": ("", "extractable=false"),  # the choices cover the command line
         "disable": ("", "What happens"),
         "enable": ("", lambda stage: "disabled" in stage.messages),
     },
@@ -304,7 +307,7 @@ async def _arrive(stage: Stage, noun: str) -> BaseScreen:
 
 def _world() -> World:
     """A healthy lab with some history."""
-    world = World()
+    world = World([replace(key, attributes=key.attributes | {"extractable", "modifiable"}) for key in seed_keys()])
     world.trail.events = [event("DeleteHsm", CLUSTER, HSMS[2], minutes=5)]
     world.audit.logs = {HSMS[0]: [logged(0, "CN_LOGIN", user="crypto_user")]}
     return world

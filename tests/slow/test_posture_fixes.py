@@ -82,7 +82,7 @@ def follow(found, codes=(0,)) -> set[str]:
     for line in lines[:]:
         if line.startswith("hsmctl key lint"):
             steps = "; ".join(data(line.removeprefix("hsmctl "), "findings[].fix", (0, 1)))
-            for step in re.findall(r"hsmctl (?:'[^']*'|[^,;'])+", steps):
+            for step in re.findall(r"hsmctl (?:'[^']*'|[^,;#'])+", steps):
                 run(chosen(step))
                 lines.append(step)
         elif commands(line):

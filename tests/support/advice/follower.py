@@ -18,7 +18,7 @@ _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
 _READS = re.compile(r"hsmctl (status|doctor|timeline|iam policy|net \w+|\w+ (check|list|show|status|evidence))\b")
 _SMALLER_SIZE = re.compile(r"config set \S+\.min_(hsms|azs) ")
 """This operator wants the cluster repaired, and does not settle for less."""
-_BLANK = re.compile(r" --[a-z-]+ [A-Z]+\b")
+_BLANK = re.compile(r" (--[a-z-]+ |secretsmanager:)[A-Z]+\b")
 _OWN_KNOWLEDGE = {"FILE": "own.pem", "WHEN": "never"}
 """The operator knows where the certificate is kept, and how long KMS may keep an imported key."""
 _BROKEN = (2, 70)
