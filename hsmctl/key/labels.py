@@ -41,9 +41,10 @@ class KeyLabels(Service):
 
     def check(self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None) -> None:
         """Raise Conflict if a missing key has one of the labels, and the errors of `preconditions`."""
-        for check in self.preconditions(replica, new, session):
+        checks = self.preconditions(replica, new, session)
+        for check in checks:
             check.check()
-            _logger.warning("not checked that %s: %s", check.what, check.why)
+        warn_of_unchecked(checks)
 
     def preconditions(
         self, replica: Replica, new: Sequence[Identity], session: BackgroundSession | None = None
@@ -98,6 +99,13 @@ class KeyLabels(Service):
         """
         lacks_aws = not (replica.is_implied or names_aws(self.context))
         return not isinstance(error, Unreachable) or replica.is_single_hsm or lacks_aws
+
+
+def warn_of_unchecked(checks: Sequence[Precondition]) -> None:
+    """Name the checks that could not be made, where no plan shows them."""
+    for check in checks:
+        if check.unknown:
+            _logger.warning("not checked that %s: %s", check.what, check.why)
 
 
 def keys_with_labels(session: CliSession, labels: Collection[bytes]) -> Sequence[ReportedKey]:

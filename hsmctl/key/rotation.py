@@ -21,7 +21,7 @@ from hsmctl.host.rules.user import find
 from hsmctl.key.change import ChangeScope, KeyChange, certificates_named_like, change_uses, check_can_rename_to
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference
 from hsmctl.key.keys import Keys
-from hsmctl.key.labels import KeyLabels
+from hsmctl.key.labels import KeyLabels, warn_of_unchecked
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import narrowed_to_spec
 from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
@@ -333,6 +333,7 @@ class KeyRotation(Service):
             seconds=step_seconds(self.connection),
         )
         check_preconditions(plan)
+        warn_of_unchecked(plan.preconditions)
         yield from changes.runners[KeyAction.CHANGE_KEY].run(plan.steps[0], results)
         return self._rename_results(step)
 
@@ -345,6 +346,7 @@ class KeyRotation(Service):
         )
         for check in checks:
             replace(check, fix="rename that key and resume the operation, or abandon it").check()
+        warn_of_unchecked(checks)
 
     def _look_renamed(self, step: Step, results: StepResults) -> StepResults | None:
         renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
