@@ -42,9 +42,14 @@ def pair(kind: str, private: str, public: str, more: str = "") -> str:
 
 
 @pytest.mark.parametrize(
-    ("kind", "private", "public"), [("ec", "jce:Private", "jce:Public"), ("ec", "one", "two"), ("rsa", "left", "right")]
+    ("kind", "private", "public", "next_public"),
+    [
+        ("ec", "jce:Private", "jce:Public", "jce:Public-next"),
+        ("ec", "one", "two", "one-next-pub"),
+        ("rsa", "left", "right", "left-next-pub"),
+    ],
 )
-def test_a_pair_with_two_labels_is_one_key(kind: str, private: str, public: str) -> None:
+def test_a_pair_with_two_labels_is_one_key(kind: str, private: str, public: str, next_public: str) -> None:
     pair("ec", f"{private}-decoy", f"decoy-of-{public}")
     reference = pair(kind, private, public)
     for name in (private, reference, public):
@@ -55,7 +60,7 @@ def test_a_pair_with_two_labels_is_one_key(kind: str, private: str, public: str)
         hsmctl(f"key verify {private} message --signature {name}.sig")
     assert data(f"key show {reference}", "[key.label, sharing.owner]") == [private, "ops_cu"]
     hsmctl(f"key rotate {private} --label {private}-next")
-    assert "verify" in data(f"key show 'pkcs11:object={private}-next;type=public'", "key.attributes")
+    assert "verify" in data(f"key show 'pkcs11:object={next_public};type=public'", "key.attributes")
     assert "In sync" in hsmctl("sync check --deep").out
     cluster = data("cluster list", "[0].cluster_id")[-6:]
     hsmctl(f"kms key import --from {public} --expires never --confirm {cluster}", says="the same in KMS")
