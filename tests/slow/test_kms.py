@@ -47,6 +47,9 @@ def live_lab() -> LiveLab:
 def typed(line: str, code: int = 0, says: str = "") -> str:
     """Run a command at a terminal."""
     passwords = {"admin": Path("lab/secrets/admin").read_text(), "kmsuser": PASSWORD, "again": PASSWORD}
+    for cluster in boto3.Session().client("cloudhsmv2").describe_clusters()["Clusters"]:
+        for user in ("admin", "kmsuser"):  # with several clusters, the question names one
+            passwords[f"{user} on {cluster['ClusterId']}"] = passwords[user]
     return hsmctl(line, [code], says, operator=Operator(passwords)).text
 
 
