@@ -106,6 +106,9 @@ class Judge:
         visible = self.visible(machine, cluster, sight)
         faults = {name for name in visible if cluster.differs(name, cluster.reached)}
         states = self._cloud.states(cluster.cluster_id)
+        if not ran.code and HsmState.ACTIVE not in states.values():
+            assert "parked" in ran.out, "a check passes without an HSM, and does not say that the cluster is parked"
+            return
         if sight is not Sight.COUNTS:
             faults |= cluster.obstacles
             faults |= {hsm_id for hsm_id, state in states.items() if state is HsmState.ACTIVE} - set(cluster.reached)
