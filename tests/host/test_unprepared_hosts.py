@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shlex
+import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -37,6 +39,19 @@ def server(shared_server, monkeypatch):
     restrict(shared_server, "")
     shared_server.trust(public(shared_server.host_key))
     return shared_server
+
+
+@pytest.fixture
+def sshd_can_make_terminals():
+    """Sshd gives a new terminal to the group tty. Without root it can only if /dev/pts is mounted for that group."""
+    master, terminal = os.openpty()
+    try:
+        shutil.chown(os.ttyname(terminal), group="tty")
+    except PermissionError:
+        pytest.skip("sshd needs root to make a terminal, because /dev/pts is not mounted with the group tty")
+    finally:
+        os.close(master)
+        os.close(terminal)
 
 
 def restrict(server, options):
@@ -98,6 +113,7 @@ def test_a_login_disturbs_nothing(server, script):
         check_everything_works(host)
 
 
+@pytest.mark.usefixtures("sshd_can_make_terminals")
 def test_a_login_that_records_every_command_in_a_terminal_runs_commands_but_no_token(server):
     force(server, 'SHELL=sh exec script -qec "$SSH_ORIGINAL_COMMAND" /dev/null')
     text = b"\0\x03\x04 planted\r\n" * 1000
@@ -116,6 +132,7 @@ def test_limits_of_sshd_disturb_nothing(tmp_path, setting):
         check_everything_works(host)
 
 
+@pytest.mark.usefixtures("sshd_can_make_terminals")
 def test_sshd_is_asked_for_a_terminal_only_if_the_host_cannot_make_one(server):
     log = server.folder / "terminals"
     note = f"[ -t 0 ] && echo terminal >>{log}\n"
