@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster, HsmState
@@ -25,6 +25,7 @@ from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed, SkippedHost
 from hsmctl.host.rules.user import Role
 from hsmctl.password.places import PasswordPlaces
@@ -46,15 +47,17 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_findings import explain_new_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.evidence.key_ages import key_ages, listed_at, listing_details
+from hsmctl.sync.rules.evidence.key_ages import key_ages, last_key_digests, listed_at, listing_details
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
 from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
+from hsmctl.sync.rules.key_count import keeps_changing
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
 from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.rules.situation import Situation, earlier_actions
+from hsmctl.sync.second_listing import CopyWait
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
 if TYPE_CHECKING:
@@ -136,8 +139,11 @@ class EvidenceChecks(Service):
             parts[EvidenceLevel.CONTROL] = lambda: _with_counts(description, metrics, self.clock.now())
         host_deadline = self._host_deadline(deadline) if deadline else deadline
         if levels & {EvidenceLevel.HOST, EvidenceLevel.LOGIN}:
+            wait = None
+            if EvidenceLevel.CONTROL in levels:
+                wait = self._copy_wait(description, memory, metrics, host_deadline)
             parts[EvidenceLevel.HOST] = lambda: self._host(
-                description, levels, host, host_deadline, may_prompt=may_prompt, absent_users=absent_users
+                description, levels, host, host_deadline, wait=wait, may_prompt=may_prompt, absent_users=absent_users
             )
         began = self.clock.now()
         evidence = _join_evidence(description, self._read(parts, host_deadline))
@@ -152,6 +158,28 @@ class EvidenceChecks(Service):
         if report.problems:
             report = judge(self._with_past(report, memory, levels, deadline))
         return report
+
+    def _copy_wait(
+        self, evidence: ClusterEvidence, memory: Memory, metrics: RecentMetrics, deadline: float | None
+    ) -> CopyWait:
+        """Return the wait for keys of unknown age. Only on a busy cluster are they likely to be new."""
+        earlier = last_key_digests(evidence, memory)
+
+        @cache
+        def is_busy() -> bool:
+            read = partial(metrics.samples, KEY_METRIC, evidence.active)
+            try:
+                samples = within(read, "CloudWatch", clock=self.clock, deadline=self._deadline_for_extras(deadline))
+            except HsmctlError:  # the counts' own part of the check reports it
+                return False
+            return keeps_changing(samples.values())
+
+        def is_needed_for(key: ReportedKey) -> bool:
+            if earlier and earlier.tells_age_of(key, self.clock.now()):
+                return False
+            return is_busy()
+
+        return CopyWait(is_needed_for, deadline)
 
     def recall(self, cluster: Cluster) -> Memory:
         """Read what is remembered before a check begins; the check can close only these problems."""
@@ -382,6 +410,7 @@ class EvidenceChecks(Service):
         host: str | None,
         deadline: float | None,
         *,
+        wait: CopyWait | None,
         may_prompt: bool,
         absent_users: Collection[str],
     ) -> ClusterEvidence:
@@ -396,7 +425,7 @@ class EvidenceChecks(Service):
                 if EvidenceLevel.LOGIN not in levels:
                     return evidence
                 logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or (), may_prompt=may_prompt)
-                return self._with_keys(evidence, console, logins, deadline, absent_users)
+                return self._with_keys(evidence, console, logins, deadline, absent_users, wait)
         except HsmctlError as error:
             if host and (isinstance(error, NotServed) or host not in host_names):
                 evidence = replace(evidence, asked_wrong_host=True)
@@ -412,6 +441,7 @@ class EvidenceChecks(Service):
         logins: ListingLogins,
         deadline: float | None,
         absent_users: Collection[str],
+        wait: CopyWait | None,
     ) -> ClusterEvidence:
         """Add the keys that these crypto users list, and whether mTLS is enforced."""
         enforcement = ""
@@ -425,7 +455,9 @@ class EvidenceChecks(Service):
         if deadline and len(logins.logins) > 1:  # so that a late user does not cost the keys of the others
             listing_deadline = self._host_deadline(deadline)
         listings = self.use(KeyListings)
-        listing = listings.through(console, logins, deadline=listing_deadline, after_listing=read_enforcement)
+        listing = listings.through(
+            console, logins, deadline=listing_deadline, after_listing=read_enforcement, wait=wait
+        )
         evidence = replace(_with_listing(evidence, listing), enforcement=enforcement)
         for user, error in listing.unaccepted_errors.items():
             if user in absent_users:

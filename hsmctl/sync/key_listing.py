@@ -31,7 +31,7 @@ from hsmctl.sync.rules.evidence.key_events import has_unlisted_key
 from hsmctl.sync.rules.key_count import KeyCount, keeps_changing
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
-from hsmctl.sync.second_listing import listed_again
+from hsmctl.sync.second_listing import CopyWait, listed_again
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
@@ -162,6 +162,7 @@ class KeyListings(Service):
         deadline: float | None = None,
         after_listing: Callable[[CliSession], None] | None = None,
         having: Mapping[str, str] | None = None,
+        wait: CopyWait | None = None,
     ) -> ClusterKeyListing:
         """List the keys on an open console, without AWS's count. `after_listing` reads more in each user's session.
 
@@ -178,9 +179,9 @@ class KeyListings(Service):
                     raise late(user).error
                 read = partial(self._keys_of, login=logins_by_user[user], after_listing=after_listing, having=having)
                 try:
-                    return read(console)
+                    return read(console, wait)
                 except KeyUnavailable as refusal:
-                    return self._read_despite(refusal, console, read)
+                    return self._read_despite(refusal, console, read, wait)
 
         until = deadline or self.clock.monotonic() + _NO_LIMIT_SECONDS
         try:
@@ -266,15 +267,21 @@ class KeyListings(Service):
         return UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why="its password is not stored", fix=fix)
 
     def _read_despite(
-        self, refusal: KeyUnavailable, console: CliConsole, read: Callable[[CliConsole], _UserKeys]
+        self,
+        refusal: KeyUnavailable,
+        console: CliConsole,
+        read: Callable[[CliConsole, CopyWait | None], _UserKeys],
+        wait: CopyWait | None,
     ) -> _UserKeys:
         """Repeat a listing that the key availability check has refused; if that fails too, the refusal stands."""
+        deadline = self.clock.monotonic() + _SECOND_TRY_SECONDS
+        if wait:
+            wait = replace(wait, deadline=min(deadline, wait.deadline or deadline))
 
         def read_without_check() -> _UserKeys:
             with console.without_availability_check() as lenient_console:
-                return read(lenient_console)
+                return read(lenient_console, wait)
 
-        deadline = self.clock.monotonic() + _SECOND_TRY_SECONDS
         try:
             return within(read_without_check, "key list", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
@@ -284,6 +291,8 @@ class KeyListings(Service):
     def _keys_of(
         self,
         console: CliConsole,
+        wait: CopyWait | None,
+        *,
         login: Login,
         after_listing: Callable[[CliSession], None] | None,
         having: Mapping[str, str] | None,
@@ -293,7 +302,7 @@ class KeyListings(Service):
             with console.login(login, Role.CRYPTO_USER) as session:
                 if having:
                     return _UserKeys(session.keys(having)[0], 0)
-                keys, total = listed_again(session, *session.keys(), self.connection)
+                keys, total = listed_again(session, *session.keys(), self.connection, wait)
                 user_keys = _UserKeys(keys, max(0, (total or 0) - len(keys)))
                 if after_listing:
                     after_listing(session)

@@ -106,3 +106,14 @@ def test_a_refusal_while_an_hsm_leaves_is_unknown(world):
     leaving = replace(cluster.hsms[2], state=HsmState.DELETE_IN_PROGRESS)
     world.plane.held[CLUSTER] = replace(cluster, hsms=(*cluster.hsms[:2], leaving))
     assert world.run(*CHECK).code == 6
+
+
+def test_the_wait_for_copies_does_not_outlast_the_second_listing(tmp_path):
+    world = ScheduledWorld.at(tmp_path)
+    world.consoles = StrictConsoles(world.consoles.cluster)
+    world.consoles.takes_other_configuration = True
+    world.lose_key()
+    world.estate.keys = {hsm_id: [500.0 + minute for minute in range(60)] for hsm_id in HSMS}
+    began = world.clock.monotonic()
+    assert "Key key-0 " in world.run(*CHECK).out
+    assert 3 < world.clock.monotonic() - began <= 10

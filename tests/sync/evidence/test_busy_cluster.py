@@ -189,6 +189,67 @@ def test_a_key_is_listed_again_before_it_is_reported(world, later_keys, result):
     assert check(world) == result
 
 
+def copy_slowly(world, seconds, counts=GROWING):
+    """Let the new key reach every HSM after so many seconds. No log tells of it."""
+    copied_at = world.clock.monotonic() + seconds
+
+    class CopyingCluster(MemoryCluster):
+        def __getattribute__(self, name):
+            if name != "keys":
+                return super().__getattribute__(name)
+            if world.clock.monotonic() < copied_at:
+                return (OLD, NEW)
+            return (OLD, replace(NEW, coverage="full"))
+
+    world.consoles.cluster = CopyingCluster(HSMS, world.consoles.cluster.addresses)
+    world.estate.keys = dict.fromkeys(HSMS, counts)
+
+
+@pytest.mark.parametrize(("seconds", "result"), [(30, (ExitCode.OK, [])), (45, MISSING)])
+def test_a_fresh_runner_waits_for_the_slow_copy_of_a_busy_cluster(world, seconds, result):
+    copy_slowly(world, seconds)
+    assert check(world) == result
+
+
+def test_the_wait_ends_with_the_copy(world):
+    copy_slowly(world, 9)
+    check(world)
+    assert world.clock.monotonic() == 9
+
+
+def test_an_hourly_check_waits_for_a_slow_copy(world):
+    checked_with(world, OLD)
+    world.clock.sleep(3600)
+    copy_slowly(world, 30)
+    assert check(world) == (ExitCode.OK, [])
+
+
+def test_a_quiet_cluster_is_not_waited_for(world):
+    copy_slowly(world, 30, counts=[5.0] * 30)
+    assert check(world) == MISSING
+
+
+def test_a_key_that_is_known_to_be_new_is_not_waited_for(world):
+    checked_with(world, OLD)
+    copy_slowly(world, 30)
+    assert check(world) == COPYING
+
+
+@pytest.mark.parametrize("coverage", ["full", "inconsistent"])
+def test_a_key_that_is_known_to_be_old_is_not_waited_for(world, coverage):
+    checked_with(world, OLD, replace(NEW, coverage=coverage))
+    world.clock.sleep(3600)
+    copy_slowly(world, 30)
+    assert check(world) == MISSING
+
+
+def test_the_wait_leaves_half_of_a_short_time_limit_for_the_result(world):
+    copy_slowly(world, 30)
+    ran = hsmctl(world, "sync", "check", "--timeout", "20s", context=CONTEXT)
+    assert ran.code == ExitCode.NO
+    assert world.clock.monotonic() <= 10
+
+
 def test_since_is_never_before_the_key_was_made(world):
     world.estate.keys[HSMS[1]] = [5.0] * 10 + [4.0] * 20
     assert report_of(world).findings[0].since == NOW - 20 * MINUTE

@@ -43,6 +43,11 @@ class StoredKeyDigests:
     others: Mapping[str, datetime | None]
     """The other keys, with the time after which they were made, if it is known."""
 
+    def tells_age_of(self, key: ReportedKey, now: datetime) -> bool:
+        """Return whether it has the key, or is so recent that a key which it lacks is new."""
+        digest = _digest(key)
+        return digest in self.complete or digest in self.others or now - self.at < SETTLED
+
     def to_details(self) -> object:
         """Return the JSON values that are stored."""
         return encoded(
@@ -118,7 +123,7 @@ def key_ages(
     evidence: ClusterEvidence, memory: Memory, logs: Mapping[str, Sequence[AuditEntry]]
 ) -> Mapping[str, KeyAge]:
     """Return the age of each key that is not on every HSM, by reference. A log need not be whole to show a creation."""
-    earlier = StoredKeyDigests.from_details(_last_details(memory, _INVENTORY, evidence))
+    earlier = last_key_digests(evidence, memory)
     ages = {key.reference: _by_listing(key, evidence, earlier) for key in evidence.missing_keys}
     made_after = {reference: age.made_after for reference, age in ages.items() if age.made_after}
     logged = logged_keys(evidence.missing_keys, logs, made_after)
@@ -136,6 +141,11 @@ def key_ages(
             ages[key.reference], made_at=made_at, was_reported=was_reported, is_overdue=is_overdue
         )
     return ages
+
+
+def last_key_digests(evidence: ClusterEvidence, memory: Memory) -> StoredKeyDigests | None:
+    """Return the keys that the previous check listed, if that is known."""
+    return StoredKeyDigests.from_details(_last_details(memory, _INVENTORY, evidence))
 
 
 def _has_lasted(finding: Finding, now: datetime | None) -> bool:
