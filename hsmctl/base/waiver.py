@@ -17,7 +17,7 @@ class Waiver:
     reason: str
     until: date
     about: str = "*"
-    """What it covers: a cluster's id or name, a key's label, a user, role or address, with `*` and `?`."""
+    """What it covers: a cluster's name; or its id, a key's label, a user, role or address, with `*` and `?`."""
 
     @property
     def terms(self) -> str:
@@ -38,8 +38,11 @@ class Waiver:
         return self.about == "*" or any(fnmatchcase(name, self.about) for name in names if name)
 
     def for_cluster(self, cluster_id: str, name: str, subjects: Iterable[str]) -> Waiver:
-        """Return it with the id if it names this cluster, and none of the `subjects`, such as its keys or users."""
-        if self.covers([name]) and not self.covers(subjects):
+        """Return it with the id if it names this cluster, and none of the `subjects`, such as its keys or users.
+
+        A pattern names no cluster: one that was written for keys would accept every finding once those keys are gone.
+        """
+        if self.about == name and not self.covers(subjects):
             return replace(self, about=cluster_id)
         return self
 

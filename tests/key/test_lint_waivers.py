@@ -102,3 +102,7 @@ def test_the_waiver_of_a_key_does_not_cover_a_cluster_that_is_named_like_it(audi
 def test_the_waiver_of_a_key_that_passes_covers_no_other_key(audit):
     namesake = replace(PINS, label="orders", attributes=OWN.attributes)
     assert audit("KY-01", waiver("KY-*", "orders"), last_key=namesake).code == ExitCode.NO
+
+
+def test_the_waiver_of_deleted_keys_does_not_pass_to_a_cluster_that_is_named_like_them(audit):
+    assert audit("KY-01", waiver("KY-01", "ord*")).code == ExitCode.NO
