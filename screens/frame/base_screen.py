@@ -24,6 +24,7 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.command_list import ATTENTION, COMMON, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.header import KeyLine
 from hsmctl.screens.widgets.panel import Area
@@ -159,7 +160,7 @@ class BaseScreen(DataScreen):
         if self.table.current is None and self.own and self.own.error:
             from hsmctl.screens.widgets.facts import error_details
 
-            return error_details(self.own.error)
+            return error_details(self.own.error, self.runnable)
         return super().describe(width)
 
     def arguments(self, takes: ArgumentKind) -> Sequence[str]:
@@ -324,7 +325,7 @@ class BaseScreen(DataScreen):
         try:
             path = await save_view(self.app, self.table, name)
         except HsmctlError as error:
-            self.warn(f"{error}: {error.hint}")
+            self.warn(error_text(error))
         else:
             self.notify(f"saved {path}", markup=False)
 

@@ -280,6 +280,7 @@ class DataScreen(Screen[None]):
 
     def warn(self, why: str) -> None:
         """Show why something cannot be done."""
+        why = self.runnable(why)
         self.notify(why, severity="warning", markup=False, timeout=max(5, len(why) / 10))
 
     def body(self) -> ComposeResult:

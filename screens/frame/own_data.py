@@ -65,7 +65,7 @@ class OwnData(Generic[Data]):
             data = await self._ask()
         except HsmctlError as error:
             self.error = error
-            screen.table.set_empty_text(error_lines(error, screen.table.size.width))
+            screen.table.set_empty_text(error_lines(error, screen.table.size.width, screen.runnable))
         else:
             self.value = data
             self.at = screen.session.connection.clock.now()

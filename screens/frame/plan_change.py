@@ -15,7 +15,6 @@ from hsmctl.screens.state.command_list import INITIALIZATION, RESUME
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.session_group import context_name
-from hsmctl.screens.state.shell_commands import for_shell
 from textual.worker import WorkerError
 
 from hsmctl.app.plan_secrets import PlanSecrets, Question, Refusal
@@ -72,16 +71,11 @@ def run_covered(
         try:
             await change(window)
         except HsmctlError as error:
-            _show_error(screen, error)
+            screen.warn(error_text(error))
         finally:
             window.leave()
 
     screen.run_worker(run, group="plan", description="")  # type: ignore[arg-type]
-
-
-def _show_error(screen: BaseScreen, error: HsmctlError) -> None:
-    error.hint = for_shell(error.hint, screen.session.connection.context)
-    screen.warn(error_text(error))
 
 
 async def confirm_and_apply(
@@ -118,7 +112,7 @@ async def confirm_and_apply(
                 ConfirmWindow(offer, where=where, command=command, fields=fields, actions=actions)
             )
     except HsmctlError as error:
-        _show_error(screen, error)
+        screen.warn(error_text(error))
         return False
     finally:
         session.connection.answers.forget()

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.shell_commands import for_shell
 
 from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import HsmctlError, Unreachable
@@ -438,6 +439,7 @@ class ContextSession:
                         self.connection.use_new_settings(plan.settings)  # the operation has a connection of its own
                 self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         except HsmctlError as error:
+            error.hint = for_shell(error.hint, self.connection.context, plan.cluster_id)
             run = with_error(run, error, clock.now())
             self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         if run.operation_id and plan.destructive:

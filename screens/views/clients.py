@@ -361,7 +361,8 @@ class ClientsScreen(BaseScreen):
 
     def _problem_lines(self, row: ClientRow, width: int) -> Iterator[Spans]:
         if row.error:
-            yield from finding_lines(Mark.UNREADABLE, str(row.error), f"Next: {error_hint(row.error)}", width)
+            hint = self.runnable(error_hint(row.error))
+            yield from finding_lines(Mark.UNREADABLE, str(row.error), f"Next: {hint}", width)
         components: dict[tuple[Mark, str, str], list[str]] = {}  # components often have the same problem
         for cluster, finding in row.problems:
             says = finding_words(finding)
@@ -369,7 +370,7 @@ class ClientsScreen(BaseScreen):
                 says += f" ({cluster_name(cluster)})"
             components.setdefault((finding.level.mark, says, finding.fix), []).append(finding.component)
         for (mark, says, fix), names in components.items():
-            yield from finding_lines(mark, f"{', '.join(names)}: {says}", f"Next: {fix}", width)
+            yield from finding_lines(mark, f"{', '.join(names)}: {says}", f"Next: {self.runnable(fix)}", width)
         for problem in row.path_problems:
             yield from finding_lines(problem.mark, problem.says, "", width)
         for probe in row.failed_probes:

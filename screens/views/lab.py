@@ -342,7 +342,7 @@ class LabScreen(BaseScreen):
         try:
             self.notify(await call(change, seconds=LAB_SECONDS), markup=False)
         except HsmctlError as error:
-            self.warn(f"{error}; {error.hint}")
+            self.warn(error_text(error))
         self.hsmctl_app.look_anew()
 
     async def _play(self, name: str, app: SessionApp) -> None:

@@ -349,7 +349,7 @@ class OperationScreen(BaseScreen):
         if self._error is None:
             empty_text = _NONE
         else:
-            empty_text = error_lines(self._error, self.size.width)
+            empty_text = error_lines(self._error, self.size.width, self.runnable)
         self.operations.set_empty_text(empty_text)
         self.operations.show(self._entries())
         self.verdict.draw(self._verdict)
@@ -402,7 +402,7 @@ class OperationScreen(BaseScreen):
         if entry is None:
             return None
         if entry.run is not None and entry.run.error is not None:
-            return error_details(entry.run.error)
+            return error_details(entry.run.error, self.runnable)
         if entry.result:
             return capital(entry.plan.title), _output_lines(entry.result)
         done, total = step_count(entry.plan, entry.done)

@@ -81,7 +81,7 @@ class TeamScreen(BaseScreen):
         """Describe the error, or all details."""
         error = self.own.error or self._error
         if error:
-            return error_details(error)
+            return error_details(error, self.runnable)
         return (self.detail_title, self._detail(Size(width, 0)))
 
     async def _ask(self) -> Sequence[TeamLock]:
@@ -94,7 +94,7 @@ class TeamScreen(BaseScreen):
     def _show_locks(self, locks: Sequence[TeamLock]) -> None:
         self.list_panel.entitle("Locks")
         if self._error:
-            self.locks.set_empty_text(error_lines(self._error, self.locks.size.width))
+            self.locks.set_empty_text(error_lines(self._error, self.locks.size.width, self.runnable))
         elif self._status:
             self.locks.set_empty_text(_NO_LOCKS)
         else:
@@ -107,7 +107,7 @@ class TeamScreen(BaseScreen):
         if self._error:
             why = []
             if locks:
-                why = note_lines(sign(Mark.BAD), error_text(self._error), width)
+                why = note_lines(sign(Mark.BAD), self.runnable(error_text(self._error)), width)
             return [*verdict_lines(Mark.BAD, "failed", "The shared state cannot be used", width), *why]
         if expired := sum(lock.expired for lock in locks):
             return verdict_lines(Mark.ATTENTION, "warning", f"{counted(expired, 'lock')} expired", width)

@@ -238,7 +238,8 @@ class TokensScreen(OverallScreen):
         lines: list[Spans] = []
         outcome = self._facts.outcomes.get(token.identity)
         if isinstance(outcome, Failed):
-            lines += finding_lines(Mark.UNREADABLE, str(outcome.error), error_hint(outcome.error), room.width)
+            hint = self.runnable(error_hint(outcome.error))
+            lines += finding_lines(Mark.UNREADABLE, str(outcome.error), hint, room.width)
         if facts := self._facts_of(token):
             lines += section("Token", _reported_facts(facts), room.width)
         lines += section("Configuration", _configured_facts(token), room.width)

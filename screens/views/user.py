@@ -20,6 +20,7 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import event_mark, event_title
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.shared_forms import FAILED_LOGINS, RESET_LOGIN
 from hsmctl.screens.views.cluster.details import change_lines
 from hsmctl.screens.views.timeline.recent_events import read_recent_events
@@ -352,7 +353,7 @@ class UserScreen(ClusterBaseScreen):
             except HsmctlError as error:
                 self._bundle_path = ""
                 self._bundle = None
-                self.warn(f"{error} · {error.hint}")
+                self.warn(error_text(error))
             self._quorum.update()
         users, _ = await call(lambda: connection.use(UserAccounts).check(cluster), seconds=USER_SECONDS)
         await self.session.read_stored(cluster)

@@ -38,7 +38,7 @@ def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
     mark = check_mark(check)
     judgement = check.judgement
     if check.error:
-        return Mark.UNREADABLE, "unknown", f"The last check failed: {error_text(check.error)}"
+        return Mark.UNREADABLE, "unknown", "The last check failed: " + error_text(check.error)
     if check.coverage is not None:
         return mark, _WORDS.get(check.coverage.verdict, check.coverage.verdict), check.coverage.headline
     if judgement is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_hint
@@ -111,18 +111,18 @@ def hsm_facts(hsm: Hsm) -> Iterable[Fact]:
     yield "IPv6", hsm.address6 or ""
 
 
-def error_details(error: HsmctlError) -> tuple[str, Sequence[Spans]]:
-    """Return an error in full: what failed, why, and the next step."""
+def error_details(error: HsmctlError, runnable: Callable[[str], str]) -> tuple[str, Sequence[Spans]]:
+    """Return an error in full: what failed, why, and the next step, which `runnable` completes."""
     lines = [((error.what, TextRole.STRONG),), ((error.why, TextRole.PLAIN),), (("", TextRole.PLAIN),)]
     return "error", [
         *lines,
-        (("next  ", TextRole.MUTED), (error_hint(error) or "press r to try again", TextRole.ACCENT)),
+        (("next  ", TextRole.MUTED), (runnable(error_hint(error)) or "press r to try again", TextRole.ACCENT)),
     ]
 
 
-def error_lines(error: HsmctlError, width: int) -> list[Spans]:
-    """Show an error in an empty table: what failed, why, and the next step."""
-    hint = wrap_text(error_hint(error), max(20, width - 4))
+def error_lines(error: HsmctlError, width: int, runnable: Callable[[str], str]) -> list[Spans]:
+    """Show an error in an empty table: what failed, why, and the next step, which `runnable` completes."""
+    hint = wrap_text(runnable(error_hint(error)), max(20, width - 4))
     return [
         *note_lines(sign(Mark.UNREADABLE), str(error), width - 1),
         *(((f"   {line}", TextRole.ACCENT),) for line in hint),

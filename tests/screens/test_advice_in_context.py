@@ -3,10 +3,12 @@
 import pytest
 from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
 from support.hostile_labels import hostile
-from support.screens.stage import opened
-from support.world import World, aws_context
+from support.screens.operation_world import BEGUN, with_operation
+from support.screens.stage import opened, staged
+from support.world import CLUSTER, World, aws_context
 
 from hsmctl.app import forms
+from hsmctl.app.plans import playbook_of
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 
@@ -38,3 +40,35 @@ async def test_the_error_of_a_change_names_the_context(is_planning):
         cover_and_run(screen, change)
         await stage.sees("refused")
         assert "hsmctl hsm add orders --lab" in stage.messages
+
+
+def refuse_with_advice(*_, **__):
+    raise Conflict("refused", "", Command("doctor", cluster=None))
+
+
+@pytest.mark.parametrize("keys", [("7",), ("7", "d")])
+async def test_the_error_of_a_tab_names_the_context(keys):
+    world = World()
+    world.plane.backups = refuse_with_advice
+    async with staged(world.hsmctl(aws_context()), (120, 40)) as stage:
+        await stage.settle()
+        for key in keys:
+            await stage.press(key)
+        await stage.sees("hsmctl doctor --context prod")
+
+
+async def test_the_error_of_the_cluster_list_names_the_context():
+    world = World()
+    world.plane.clusters = refuse_with_advice
+    async with staged(world.hsmctl(aws_context()), (120, 40)) as stage:
+        await stage.sees("hsmctl doctor --context prod")
+
+
+async def test_the_error_of_a_stopped_change_names_the_context():
+    world = with_operation(World(), CLUSTER)
+    connection = world.hsmctl()
+    world.journal.append = refuse_with_advice
+    async with staged(connection, (120, 40)) as stage:
+        operation = connection.operations.find(BEGUN)
+        run = await stage.app.session.resume(operation, playbook_of(connection, "cluster"))
+        assert run.error.hint == "hsmctl doctor --lab"

@@ -8,10 +8,11 @@ from datetime import datetime
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_hint
 from hsmctl.screens.state.last_known import LastKnown
+from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
-from hsmctl.base.errors import HsmctlError, TimedOut, Unreachable
+from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 
@@ -54,18 +55,12 @@ def no_cluster_lines(session: ContextSession) -> Sequence[Spans]:
     return ((), *_steps(steps))
 
 
-def _next_step(error: HsmctlError) -> str:
-    """The commands in a hint about AWS are for a shell and stay as they are, but the screens have no --timeout."""
-    if isinstance(error, TimedOut):
-        return error_hint(error)
-    return error.hint
-
-
 def aws_error_lines(error: HsmctlError, session: ContextSession) -> Iterator[Spans]:
     """AWS could not be asked: the whole error and what to do next."""
     yield sign(Mark.UNREADABLE), (f" {error.what}: {error.why}", TextRole.PLAIN)
     yield ()
-    yield ("► ", TextRole.ACCENT), (_next_step(error) or "press r to try again", TextRole.PLAIN)
+    hint = for_shell(error_hint(error), session.connection.context)
+    yield ("► ", TextRole.ACCENT), (hint or "press r to try again", TextRole.PLAIN)
     yield ()
     when = "now" if isinstance(error, Unreachable) else "when that is fixed"
     steps = [("r", f"try again {when}"), ("hsmctl config show", "show the account, region and profile in use")]

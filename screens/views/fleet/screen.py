@@ -207,7 +207,7 @@ class FleetScreen(OverallScreen):
         else:
             error = self.fleet.error
         if error:
-            return error_details(error)
+            return error_details(error, self.runnable)
         if problem and problem.about:
             return problem.brief, problem_lines((problem,), width)
         if self.cluster:

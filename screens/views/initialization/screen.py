@@ -199,7 +199,7 @@ class InitializationScreen(BaseScreen):
     def describe(self, width: int) -> Description | None:
         """Describe the selected step with the transcript so far, or the error."""
         if self._error:
-            return error_details(self._error)
+            return error_details(self._error, self.runnable)
         stage = self.steps.current or Stage.PREPARE
         return TEXTS[stage].title, [*self._in_full(stage, width), *self._transcript(width)]
 
@@ -379,7 +379,7 @@ class InitializationScreen(BaseScreen):
                 says = "starting"
             return Mark.PENDING, "running", capital(says)
         if self._error:
-            return Mark.UNREADABLE, "unknown", error_text(self._error)
+            return Mark.UNREADABLE, "unknown", self.runnable(error_text(self._error))
         if self._last_progress is None:
             return Mark.PENDING, "loading", "Reading how far the cluster is"
         risk = risk_of(cluster) if cluster else ""

@@ -16,6 +16,7 @@ from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CLIENT, CLIENTS, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.read_network import checked_client, read_paths
@@ -303,7 +304,7 @@ class NetScreen(ClusterBaseScreen):
         room = Size(width, 100)
         if pair is None:
             if self._error:
-                return error_details(self._error)
+                return error_details(self._error, self.runnable)
             return None
         title = f"Path {self._reachability.client_name(pair)} → {pair.hsm}"
         lines = [*path_lines(self._reachability, pair, room), ()]
@@ -370,7 +371,7 @@ class NetScreen(ClusterBaseScreen):
         try:
             checked_client(word)
         except UsageError as error:
-            self.warn(f"{error}; {error.hint}")
+            self.warn(error_text(error))
         else:
             self._added_clients = (*self._added_clients, word)
             self.read()
@@ -399,7 +400,7 @@ class NetScreen(ClusterBaseScreen):
             self.matrix.set_empty_text(empty_text)
         except HsmctlError as error:
             self._error = error
-            self.matrix.set_empty_text(error_lines(error, self.size.width))
+            self.matrix.set_empty_text(error_lines(error, self.size.width, self.runnable))
         finally:
             self._show_activity("")
             self._fill()
@@ -427,7 +428,7 @@ class NetScreen(ClusterBaseScreen):
                     self._reachability = self._reachability.with_answer(pair.client, pair.target.hsm_id, answer)
                 self._fill()
         except HsmctlError as error:
-            self.warn(f"{error}; {error.hint}")
+            self.warn(error_text(error))
         finally:
             self._show_activity("")
             self._fill()

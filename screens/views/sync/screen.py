@@ -436,10 +436,10 @@ class SyncScreen(ClusterOrTokenScreen):
             note = f"checked {age(now, check.at)} ago"
         else:
             note = ""
-        lines = verdict_lines(mark, word, sentence, room.width, note, most=2)
+        lines = verdict_lines(mark, word, self.runnable(sentence), room.width, note, most=2)
         if check.not_read:
-            why = f"Single HSMs were not read, so this is the whole cluster's evidence. {error_text(check.not_read)}"
-            lines += note_lines(sign(Mark.ATTENTION), why, room.width)
+            why = "Single HSMs were not read, so this is the whole cluster's evidence. " + error_text(check.not_read)
+            lines += note_lines(sign(Mark.ATTENTION), self.runnable(why), room.width)
         hold = self.fleet.holds.get(self._cluster_id)
         if hold and not self.has_class("-repair"):  # a repair shows its hold as a step
             lines += note_lines(sign(Mark.ATTENTION), f"On hold by {hold.set_by}: {hold.reason}", room.width)

@@ -18,6 +18,7 @@ from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import ALARMS, FILTER, OPEN, SESSIONS, SINCE, UNTIL
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
@@ -286,7 +287,7 @@ class TimelineScreen(ClusterBaseScreen):
             if until:
                 end = parse_time(until, now)
         except UsageError as error:
-            self.warn(f"{error} · {error.hint}")
+            self.warn(error_text(error))
             return
         if begin >= end:
             self.warn(f"{instant(begin)} is not earlier than {instant(end)}")
