@@ -65,6 +65,8 @@ async def test_a_recorded_check_that_passed_is_not_called_not_checked():
         for key in ("1", "4", "exclamation_mark"):
             await stage.press(key)
             await stage.sees("? CHECKED EARLIER", "The last sync check passed at")
+        await stage.enter("sync")
+        await stage.sees("Check again to see the details")
 
 
 async def test_f_on_a_healthy_hsm_opens_the_step_of_the_worst_problem():

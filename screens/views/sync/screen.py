@@ -389,7 +389,11 @@ class SyncScreen(ClusterOrTokenScreen):
         self.set_class(bool(check.replicas), "-matrix")
         title = "Key matrix" if check.replicas else "Compared"
         self.list_panel.entitle(title)
-        empty_text = "No keys found" if check.judgement else "Nothing yet"
+        empty_text = "Nothing yet"
+        if check.judgement:
+            empty_text = "No keys found"
+        elif self.cluster and self.fleet.passed_at(self.cluster):
+            empty_text = "Check again to see the details"
         self.rows.set_empty_text([((empty_text, TextRole.MUTED),)])
         if check.replicas:
             columns = sync_matrix.matrix_columns(check, size.width - 3)
