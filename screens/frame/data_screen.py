@@ -280,7 +280,7 @@ class DataScreen(Screen[None]):
 
     def warn(self, why: str) -> None:
         """Show why something cannot be done."""
-        why = self.runnable(why)
+        why = for_shell(why, self.session.connection.context)  # it can be about another cluster than the screen's
         self.notify(why, severity="warning", markup=False, timeout=max(5, len(why) / 10))
 
     def body(self) -> ComposeResult:

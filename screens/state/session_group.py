@@ -14,6 +14,7 @@ from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.lab_session import LabSession
 from hsmctl.screens.state.other_contexts import OtherContexts
+from hsmctl.screens.state.shell_commands import for_shell
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import NO_FIX, Fix
@@ -193,12 +194,18 @@ class SessionGroup:
                     yield replace(problem, location=where)
 
     def _unread(self) -> Iterable[Problem]:
-        errors = [(context_name(session), session.fleet.unread_because) for session in self.members]
-        for where, error in (*errors, *self.closed):
-            if error:
-                from hsmctl.status.rules.region_problems import of_unread_region  # the first frame imports no rules
+        """Yield a problem for each context and region that could not be read, with advice for that context."""
+        for session in self.members:
+            if error := session.fleet.unread_because:
+                yield for_shell(_unread_problem(error, context_name(session)), session.connection.context)
+        for name, error in self.closed:
+            yield _unread_problem(error, name)
 
-                yield of_unread_region(error, where)
+
+def _unread_problem(error: HsmctlError, where: str) -> Problem:
+    from hsmctl.status.rules.region_problems import of_unread_region  # the first frame imports no rules
+
+    return of_unread_region(error, where)
 
 
 def context_name(session: ContextSession) -> str:

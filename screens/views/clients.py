@@ -33,6 +33,7 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_hint, error_text
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
+from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
@@ -368,9 +369,10 @@ class ClientsScreen(BaseScreen):
             says = finding_words(finding)
             if len(row.clusters) > 1:
                 says += f" ({cluster_name(cluster)})"
-            components.setdefault((finding.level.mark, says, finding.fix), []).append(finding.component)
+            fix = for_shell(finding.fix, self.session.connection.context, cluster.cluster_id)
+            components.setdefault((finding.level.mark, says, fix), []).append(finding.component)
         for (mark, says, fix), names in components.items():
-            yield from finding_lines(mark, f"{', '.join(names)}: {says}", f"Next: {self.runnable(fix)}", width)
+            yield from finding_lines(mark, f"{', '.join(names)}: {says}", f"Next: {fix}", width)
         for problem in row.path_problems:
             yield from finding_lines(problem.mark, problem.says, "", width)
         for probe in row.failed_probes:

@@ -13,6 +13,7 @@ from support.screens.stage import Stage, staged
 from support.world import World, three_hsms
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.connection import Connection
@@ -78,6 +79,18 @@ async def test_clusters_of_the_same_name_in_two_contexts_are_two_places(tmp_path
         await stage.press("escape", "down", "enter")
         await stage.sees_line("› payments")
         assert stage.app.session is not first
+
+
+async def test_the_advice_of_an_error_names_the_context_that_failed(tmp_path: Path) -> None:
+    prod = _region("payments", PROD, tmp_path)[1]
+    error = Conflict("refused", "", Command("doctor", cluster=None))
+    staging = _region("sandbox", STAGING, tmp_path, error)[1]
+    async with staged(prod, others=[staging], size=(120, 30)) as stage:
+        await stage.sees("Could not be read")
+        await stage.press("tab", "end", "Y")
+        assert "--context staging" in stage.app.clipboard
+        await stage.press("d")
+        await stage.sees("hsmctl doctor --context staging")
 
 
 async def test_a_region_that_could_not_be_read_is_a_row_and_hides_nobody(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
 from hsmctl.screens.frame.base_screen import BaseScreen
@@ -27,6 +28,7 @@ from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.last_known import read_last_known
 from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 from hsmctl.screens.views.fleet import empty as fleet_empty
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -39,6 +41,7 @@ from textual.app import ComposeResult
 from textual.events import DescendantFocus, ScreenResume
 from textual.geometry import Size
 
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings.tokens import is_cluster_token
 
 if TYPE_CHECKING:
@@ -195,6 +198,15 @@ class FleetScreen(OverallScreen):
         super().update_header()
         self.clusters.redraw()
 
+    def _in_context_of(self, error: HsmctlError, advice: str) -> str:
+        """Return the advice for the context in which the error occurred; unchanged if that is not known."""
+        if self.cluster or not self._sessions.many:
+            return self.runnable(advice)
+        for session in self._sessions.members:
+            if session.fleet.unread_because is error:
+                return for_shell(advice, session.connection.context)
+        return advice
+
     def describe(self, width: int) -> Description | None:
         """Describe the error of the selected problem, or the cluster."""
         from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, error_details, problem_lines
@@ -207,7 +219,7 @@ class FleetScreen(OverallScreen):
         else:
             error = self.fleet.error
         if error:
-            return error_details(error, self.runnable)
+            return error_details(error, partial(self._in_context_of, error))
         if problem and problem.about:
             return problem.brief, problem_lines((problem,), width)
         if self.cluster:
