@@ -20,11 +20,14 @@ import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
 VARIABLE = "TESTS_FORKING_PYTHON"
 """Names the stand-in for other processes of the tests."""
+LATEST_METRICS_ONLY = "TESTS_LATEST_METRICS_ONLY"
+"""If an idle lab is started with this variable, its CloudWatch keeps no values of earlier minutes."""
 IMPORTS = {
     "commands": ("hsmctl.lab.__main__", "hsmctl.lab.hsm.program_clone", "hsmctl.lab.hsm.managed_hsm"),
     "supervisor": ("hsmctl.lab.__main__", "hsmctl.lab.supervisor", "werkzeug.serving", "botocore.session"),
@@ -227,6 +230,8 @@ def main(folder: str, *services: str) -> None:
     program, listener = _start_servers(Path(folder), list(services))
     client = _serve(listener)
     _become(client)
+    if program == "supervisor" and LATEST_METRICS_ONLY in os.environ:
+        sys.modules["hsmctl.lab.aws.cloudwatch"]._KEPT = timedelta(0)
     if program != "hsm":
         _end_with(client)
     note = _note_of_fork(int.from_bytes(client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4), sys.byteorder))
