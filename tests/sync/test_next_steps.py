@@ -12,7 +12,7 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.base.evidence import Ok
 from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.state.rules.observation import KeyCount, Method, Observation, Scope
+from hsmctl.state.rules.observation import KeyCount, Method, Observation, Scope, Sighting, keys_of
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.status.rules.causes import during_repairs
 from hsmctl.status.rules.facts import ClientReach, Facts
@@ -221,6 +221,29 @@ def test_a_key_that_nothing_can_show_is_handed_on():
     assert due(guessed, UNREADABLE) == {"sync evidence"}
     assert due(guessed, UNREADABLE, hsms=(GOOD, FAULTY, NEW), bought=(replace(BOUGHT, ended=NOW),)) == {"sync check"}
     assert due(guessed, UNREADABLE, hsms=(GOOD, FAULTY, NEW), bought=(BOUGHT,)) == {"sync evidence"}
+
+
+def passed_reading():
+    """A reading of each HSM within the minute from which the counts date the loss of the key."""
+    at = NOW - 59.5 * MINUTE
+    scope = replace(missing().scope, method=Method.READING, hsms=(GOOD.hsm_id, FAULTY.hsm_id))
+    return Observation(at=at, position=at, scope=scope, verdict="in sync")
+
+
+def test_a_reading_from_just_before_the_loss_is_repeated():
+    assert due(passed_reading(), missing(holders=())) == {"sync evidence", "each-hsm"}
+
+
+def test_a_reading_that_cannot_list_the_key_is_not_repeated():
+    reading = passed_reading()
+    as_another_user = replace(reading, scope=replace(reading.scope, subjects=frozenset({keys_of("ann")})))
+    assert due(as_another_user, missing(holders=())) == {"sync evidence"}
+
+
+def test_a_reading_that_contradicted_the_report_is_not_repeated():
+    guessed = missing(holders=())
+    reading = replace(passed_reading(), sightings={guessed.findings[0].problem_id: Sighting.IN_ORDER})
+    assert due(reading, guessed) == {"sync evidence"}
 
 
 def test_an_hsm_with_the_last_copy_of_another_key_is_not_removed():

@@ -249,7 +249,7 @@ class _MissingKey:
         situation = self._situation
         if situation.reading_failure:
             return f"Neither the counts nor a reading of each HSM can show the key ({situation.reading_failure})."
-        if situation.was_read_since(self._since):
+        if situation.was_read_since(self._since, self._halves):
             return "The HSM that lacks the key may hold the last copy of another key or user."
         return ""
 

@@ -130,11 +130,15 @@ class Situation:
                 return str(look.details.get(READING_FAILED, ""))
         return ""
 
-    def was_read_since(self, moment: datetime) -> bool:
-        """Return whether each of the present HSMs was read by itself, recently and after this time."""
+    def was_read_since(self, moment: datetime, problems: Sequence[OpenProblem]) -> bool:
+        """Return whether each of the present HSMs was read by itself, recently and after these problems arose.
+
+        `moment` is the earliest time at which they can have arisen: counts give it only to the minute.
+        """
         hsm_ids = {hsm.hsm_id for hsm in self.cluster.active_hsms}
         readings = (look for look in self.observations if look.scope.method is Method.READING and look.at >= moment)
-        return any(self._is_recent(look) and hsm_ids <= {*look.scope.hsms} for look in readings)
+        later_readings = (look for look in readings if not any(_predates(look, problem) for problem in problems))
+        return any(self._is_recent(look) and hsm_ids <= {*look.scope.hsms} for look in later_readings)
 
     def were_checked(self, hsms: Sequence[Hsm]) -> bool:
         """Return whether a recent sync check has covered all of these HSMs."""
@@ -174,3 +178,9 @@ class Situation:
 
     def _is_recent(self, look: Observation) -> bool:
         return self.now - look.at <= RECENT
+
+
+def _predates(reading: Observation, problem: OpenProblem) -> bool:
+    """Return whether a reading could see a key, but knew of no problem with it and found none."""
+    known_ids = {*reading.sightings, *(finding.problem_id for finding in reading.findings)}
+    return problem.finding.subject in reading.scope.subjects and problem.finding.problem_id not in known_ids
