@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import _thread
+import atexit
 import gc
 import io
 import os
@@ -40,15 +41,41 @@ def main() -> None:
 
         code = run(sys.argv[1:], age=_age)
         gc.freeze()  # skips the garbage collection at exit, which takes a tenth of a second once botocore is loaded
-        sys.exit(code)
+        _exit(code)
     except KeyboardInterrupt:
         # Ctrl-C came while modules were being imported.
         sys.stderr.write("hsmctl: interrupted\n")
-        sys.exit(130)
+        _exit(130)
     except BrokenPipeError:
         # The reader closed the pipe: end by SIGPIPE, as Unix programs do.
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGPIPE)
+
+
+def _exit(code: int) -> None:
+    if sys.version_info < (3, 13):
+        atexit.register(_skip_teardown_under_threads, code)
+    sys.exit(code)
+
+
+def _skip_teardown_under_threads(code: int) -> None:
+    """Run the other exit handlers and end at once, if daemon threads are left.
+
+    Early releases of Python 3.11 and 3.12, such as Debian 12's, crash if one of them starts another thread while the
+    interpreter is torn down (CPython issue 108987). A command that has succeeded would then exit with 139.
+    """
+    import threading
+
+    if threading.active_count() == 1:
+        return
+    atexit.unregister(_skip_teardown_under_threads)
+    atexit._run_exitfuncs()
+    try:
+        sys.stdout.flush()
+        sys.stderr.flush()
+    except (OSError, ValueError):
+        return  # Python deals with a full or closed stream as at any exit
+    os._exit(code)
 
 
 def _name_unknown_user() -> None:

@@ -161,3 +161,43 @@ def test_ctrl_c_is_delayed_during_an_import() -> None:
     finally:
         signal.signal(signal.SIGINT, before)
     assert done == [1]
+
+
+BESIDE_A_THREAD = """
+import atexit, os, sys, threading
+from hsmctl.__main__ import main
+
+class Witness:
+    def __del__(self, write=os.write):
+        write(2, b"torn down")
+
+sys.witness = Witness()
+atexit.register(print, "cleaned up")
+threading.Thread(target=threading.Event().wait, daemon=True).start()
+sys.argv = ["hsmctl", "cluster", "nope"]
+main()
+"""
+
+
+@pytest.fixture
+def beside_a_thread(environ: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    """A command that has ended while a daemon thread was running."""
+    command = [sys.executable, "-c", BESIDE_A_THREAD]
+    return subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+
+
+def test_a_running_thread_costs_neither_the_exit_code_nor_the_cleanup(beside_a_thread) -> None:
+    assert beside_a_thread.returncode == 2
+    assert beside_a_thread.stdout == "cleaned up\n"
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 13), reason="this Python can be torn down while a thread starts")
+def test_python_is_not_torn_down_under_a_running_thread(beside_a_thread) -> None:
+    assert "torn down" not in beside_a_thread.stderr
+
+
+def test_a_full_disk_beside_a_running_thread_prints_no_traceback(environ: dict[str, str]) -> None:
+    command = [sys.executable, "-c", BESIDE_A_THREAD]
+    with Path("/dev/full").open("w") as full:
+        run = subprocess.run(command, env=environ, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
+    assert "Traceback" not in run.stderr
