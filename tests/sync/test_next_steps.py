@@ -17,9 +17,16 @@ from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.status.rules.causes import during_repairs
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.status import cluster_status
-from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, EvidenceKind, EvidenceLevel, EvidenceSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    LASTING_GAP,
+    CoverageFinding,
+    EvidenceKind,
+    EvidenceLevel,
+    EvidenceSeverity,
+)
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
-from hsmctl.sync.rules.next_steps import failed_hsm_steps
+from hsmctl.sync.rules.next_steps import failed_hsm_steps, with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
 from hsmctl.sync.rules.situation import READING_FAILED, EarlierActions, Purchase, Situation
 
@@ -244,6 +251,24 @@ def test_a_reading_that_contradicted_the_report_is_not_repeated():
     guessed = missing(holders=())
     reading = replace(passed_reading(), sightings={guessed.findings[0].problem_id: Sighting.IN_ORDER})
     assert due(reading, guessed) == {"sync evidence"}
+
+
+@pytest.mark.parametrize(("minutes", "verbs"), [(0.5, {"sync check"}), (15, {"sync evidence", "hsm add"})])
+def test_a_gap_in_the_counts_leads_to_a_new_hsm_only_after_a_check_15_minutes_later(minutes, verbs):
+    gap = CoverageFinding(
+        EvidenceKind.COUNT,
+        KEY_METRIC,
+        "1 key behind",
+        EvidenceSeverity.DRIFT,
+        EvidenceLevel.CONTROL,
+        cause=LASTING_GAP,
+        hsms=(FAULTY.hsm_id,),
+        since=NOW - 30 * MINUTE,
+    )
+    check = replace(CHECKED, at=gap.since + minutes * MINUTE)
+    situation = Situation(cluster=three_hsms(), now=NOW, hold=HOLD, observations=(check,))
+    (advised,) = with_next_steps([gap], situation)
+    assert {step.command.verb for step in advised.steps if step.due} == verbs
 
 
 def test_an_hsm_with_the_last_copy_of_another_key_is_not_removed():

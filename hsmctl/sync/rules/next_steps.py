@@ -219,6 +219,9 @@ class _MissingKey:
         return step
 
     def _seen_at(self) -> datetime:
+        """Return when a check last looked for the key."""
+        if not self._is_listed:
+            return max(look.at for look in self._situation.observations if look.has_checked_keys)
         return max((problem.found_in.at for problem in self._halves), default=self._situation.now)
 
     def _is_for_this(self, purchase: Purchase) -> bool:
