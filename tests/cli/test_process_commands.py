@@ -191,7 +191,7 @@ def test_a_running_thread_costs_neither_the_exit_code_nor_the_cleanup(beside_a_t
     assert beside_a_thread.stdout == "cleaned up\n"
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 13), reason="this Python can be torn down while a thread starts")
+@pytest.mark.skipif(sys.version_info >= (3, 13), reason="this Python does not have that crash")
 def test_python_is_not_torn_down_under_a_running_thread(beside_a_thread) -> None:
     assert "torn down" not in beside_a_thread.stderr
 

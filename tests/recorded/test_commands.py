@@ -29,11 +29,11 @@ def player(tmp_path: Path) -> Iterator[play.Player]:
 @pytest.mark.parametrize("name", play.RECORDS)
 def test_recorded_commands_end_and_answer_as_recorded(name: str, player: play.Player) -> None:
     records = {path.parent.name: play.read(path) for path in play.RECORDS[name]}
-    found = [player.run(entry)[0] for entry in records[play.RELEASES[-1]]]
+    replayed = [player.run(entry)[0] for entry in records[play.RELEASES[-1]]]
     told = []
     for release, entries in records.items():
-        assert [entry.line for entry in entries] == [entry.line for entry in found[: len(entries)]]
-        for entry, now in zip(entries, found, strict=False):
+        assert [entry.line for entry in entries] == [entry.line for entry in replayed[: len(entries)]]
+        for entry, now in zip(entries, replayed, strict=False):
             missing = play.differences(entry, now)
             told += [f"{release}/{name}: $ {entry.line}\n    {where}: {what}" for where, what in missing.items()]
     assert not told, "\n".join([*told, "wrong when it was recorded? `corrected PATH: REASON` in the record says so"])
