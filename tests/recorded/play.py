@@ -17,6 +17,7 @@ Lines with `#` are comments.
 
 import atexit
 import json
+import os
 import re
 import shlex
 import shutil
@@ -167,6 +168,8 @@ class Player:
             "AWS_ENDPOINT_URL": "http://127.0.0.1:9",
             "MOTO_EC2_LOAD_DEFAULT_AMIS": "false",
         }
+        # A preloaded library that moves the date must reach the lab as well as the commands.
+        self.environment |= {name: value for name, value in os.environ.items() if name.startswith("LD_")}
 
     def run(self, entry: Entry) -> tuple[Entry, dict[str, Any]]:
         """The entry as it ends and answers now."""
