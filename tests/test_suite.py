@@ -2,11 +2,13 @@
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from support.listeners import is_listening, reserved_port
 from support.suite.selection import FOUR_JOBS, LEFT_OUT, TESTS
 
 ENVIRONMENT = {"PATH": os.defpath, "PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
@@ -78,3 +80,20 @@ def test_programs_of_tests_do_not_inherit_the_callers_choices():
 @pytest.mark.parametrize("pattern", [*FOUR_JOBS, *(pattern for patterns in LEFT_OUT.values() for pattern in patterns)])
 def test_the_selection_names_files_that_exist(pattern):
     assert any(TESTS.rglob(pattern))
+
+
+def test_a_server_is_not_ready_before_it_listens(tmp_path):
+    path = tmp_path / "socket"
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind(str(path))
+        assert not is_listening(path)
+        server.listen()
+        assert is_listening(path)
+
+
+def test_a_port_is_kept_for_the_server_that_is_to_use_it():
+    address = ("127.0.0.1", reserved_port())
+    with socket.socket() as other_program, pytest.raises(OSError, match="already in use"):
+        other_program.bind(address)
+    with socket.create_server(address) as server:
+        assert server.getsockname() == address

@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from support.listeners import is_listening, reserved_port
+
 SSHD = "/usr/sbin/sshd"
 USER = getpass.getuser()
 
@@ -97,7 +99,7 @@ def prepared(folder: Path, *extra: str) -> Sshd:
     folder.mkdir(parents=True, exist_ok=True)
     if os.geteuid() == 0:
         Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)  # sshd needs it if root starts it
-    return Sshd(folder, free_port(), make_key(folder / "host"), make_key(folder / "user"), extra)
+    return Sshd(folder, reserved_port(), make_key(folder / "host"), make_key(folder / "user"), extra)
 
 
 @contextmanager
@@ -112,12 +114,6 @@ def running(server: Sshd) -> Iterator[Sshd]:
     finally:
         process.terminate()
         process.wait()
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port: int = probe.getsockname()[1]
-    return port
 
 
 def _wait_until_listening(server: Sshd, process: subprocess.Popen[bytes]) -> None:
@@ -138,7 +134,8 @@ def agent(folder: Path, *keys: Path) -> Iterator[Path]:
     path = folder / "agent"
     process = subprocess.Popen(["ssh-agent", "-D", "-a", str(path)], stdout=subprocess.DEVNULL)
     try:
-        while not path.exists():
+        while not is_listening(path):
+            assert process.poll() is None, "ssh-agent has ended"
             time.sleep(0.01)
         environment = {**os.environ, "SSH_AUTH_SOCK": str(path)}
         for key in keys:

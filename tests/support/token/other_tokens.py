@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from support.forked_runs import ANY, require, shell
+from support.listeners import is_listening
 from support.token.softhsm_token import MODULE
 from support.unavailable import Unavailable
 
@@ -37,7 +38,8 @@ def p11_kit_server(folder: Path) -> Iterator[Entry]:
     configured, address = f"SOFTHSM2_CONF={folder}/conf XDG_RUNTIME_DIR={folder}", folder / "socket"
     shell(f"{configured} softhsm2-util --init-token --free --label far --so-pin {PIN} --pin {PIN}")
     with _server(
-        f"env {configured} p11-kit server -f -n {address} --provider {MODULE} pkcs11:token=far", address.exists
+        f"env {configured} p11-kit server -f -n {address} --provider {MODULE} pkcs11:token=far",
+        lambda: is_listening(address),
     ):
         environment = {"P11_KIT_SERVER_ADDRESS": f"unix:path={address}"}
         yield {"module": _library("p11-kit-client.so", "p11-kit-modules"), "label": "far", "environment": environment}
@@ -56,9 +58,10 @@ def tpm2_pkcs11(folder: Path) -> Iterator[Entry]:
     on_bus = f"env DBUS_SESSION_BUS_ADDRESS=unix:path={bus}"
     with (
         _server(
-            f"swtpm socket --tpm2 --tpmstate dir={folder} {sockets} --flags not-need-init,startup-clear", tpm.exists
+            f"swtpm socket --tpm2 --tpmstate dir={folder} {sockets} --flags not-need-init,startup-clear",
+            lambda: is_listening(tpm),
         ),
-        _server(f"dbus-daemon --session --nofork --address unix:path={bus}", bus.exists),
+        _server(f"dbus-daemon --session --nofork --address unix:path={bus}", lambda: is_listening(bus)),
         _server(
             f"{on_bus} /usr/sbin/tpm2-abrmd --session --allow-root --tcti swtpm:path={tpm}",
             lambda: not shell(f"{on_bus} tpm2_getrandom --tcti {tcti} 1", ANY).returncode,
