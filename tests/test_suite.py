@@ -8,8 +8,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.listeners import is_listening, reserved_port
+from support.listeners import is_listening
 from support.suite.selection import FOUR_JOBS, LEFT_OUT, TESTS
+
+from hsmctl.lab.client.host import reserved_port
 
 ENVIRONMENT = {"PATH": os.defpath, "PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 CONTAINED = (sys.executable, "-m", "support.suite.contained_run")

@@ -139,9 +139,9 @@ class EmulatedHost:
         file = self.folder / "port"
         wanted = int(file.read_text()) if file.exists() else 0
         try:
-            port = _bindable(wanted)
+            port = reserved_port(wanted)
         except OSError:
-            port = _bindable(0)
+            port = reserved_port()
         write_private(file, str(port).encode())
         return port
 
@@ -198,8 +198,15 @@ class EmulatedHost:
         return False
 
 
-def _bindable(port: int) -> int:
-    with socket.create_server((ADDRESS, port)) as listening:
+def reserved_port(port: int = 0) -> int:
+    """Return this port, or any if it is 0, and keep it for an sshd that is about to start.
+
+    The side of a connection that closes first stays in TIME_WAIT for a minute. Meanwhile only a server that names the
+    port and sets SO_REUSEADDR gets it.
+    """
+    with socket.create_server((ADDRESS, port)) as listening, socket.create_connection(listening.getsockname()):
+        accepted, _ = listening.accept()
+        accepted.close()
         number: int = listening.getsockname()[1]
     return number
 

@@ -12,7 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from support.listeners import is_listening, reserved_port
+from support.listeners import is_listening
+
+from hsmctl.lab.client.host import reserved_port
 
 SSHD = "/usr/sbin/sshd"
 USER = getpass.getuser()
