@@ -29,6 +29,7 @@ from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.folder_owner import end_owner, exclusive_lock, wait_free
 from hsmctl.lab.hsm_processes import ProcessState
 from hsmctl.lab.network.address_plan import Topology
+from hsmctl.lab.slow_profile import SlowProfile
 from hsmctl.lab.supervisor_client import SupervisorClient, find
 
 _START_SECONDS = 120.0
@@ -116,6 +117,7 @@ def status(lab: LabFolder) -> Mapping[str, Any]:
         "client_hosts": hosts,
         "faults": _faults(lab),
         "seconds_behind": said.get("seconds_behind", 0.0),
+        "slow_factor": SlowProfile.read(lab.aws).factor,
     }
 
 
@@ -160,6 +162,15 @@ def equip(lab: LabFolder, cluster_id: str) -> None:
         Conflict: the lab is not running.
     """
     _supervisor(lab).call("equip", cluster_id=cluster_id)
+
+
+def slow_down(lab: LabFolder, factor: float) -> None:
+    """Give the lab the delays of a slow account, multiplied by a factor; 0 removes them.
+
+    Raises:
+        Conflict: the lab is not running.
+    """
+    _supervisor(lab).call("slow", factor=factor)
 
 
 def faults(lab: LabFolder) -> Mapping[str, Any]:

@@ -5,16 +5,19 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from hsmctl.lab.client.host import EmulatedHost, available, client_hosts
 from hsmctl.lab.configuration import REGION, SECRET_KEY_FILE, LabConfiguration
 from hsmctl.lab.folder import LabFolder, write_private
+from hsmctl.lab.slow_profile import CREDENTIAL_HELPER_SECONDS, SlowProfile
 
 CRYPTO_USER = "ops_cu"
 """The crypto user of every lab cluster; its password is in the lab's secrets folder."""
 OTHER_USER = "batch_cu"
 """The second crypto user of a lab with applications; only the contexts of the demo have its password."""
 _ROOTS = ("aws-root.pem", "manufacturer-root.pem")
+_CREDENTIALS_FILE = "aws_credentials.json"
 
 
 def write_context(lab: LabFolder, configuration: LabConfiguration, hosts: Sequence[EmulatedHost]) -> None:
@@ -89,15 +92,25 @@ def write_profile(lab: LabFolder, configuration: LabConfiguration, name: str) ->
         "AccessKeyId": configuration.access_key_id,
         "SecretAccessKey": configuration.secret_access_key,
     }
-    path = lab.secret("aws_credentials.json")
-    write_private(path, json.dumps(credentials).encode())
+    write_private(lab.secret(_CREDENTIALS_FILE), json.dumps(credentials).encode())
+    helper = write_credential_helper(lab)
     lines = (
         f"[profile {name}]",
         f"region = {REGION}",
         f"endpoint_url = {configuration.endpoint_url}",
-        f"credential_process = cat {shlex.quote(str(path))}",
+        f"credential_process = sh {shlex.quote(str(helper))}",
     )
     return "\n".join([*lines, ""])
+
+
+def write_credential_helper(lab: LabFolder) -> Path:
+    """Write the script that prints the lab's access key, after a delay if the lab is slow; returns its path."""
+    lines = [f"exec cat {shlex.quote(str(lab.secret(_CREDENTIALS_FILE)))}", ""]
+    if factor := SlowProfile.read(lab.aws).factor:
+        lines.insert(0, f"sleep {factor * CREDENTIAL_HELPER_SECONDS:f}")
+    helper = lab.secret("credential_helper.sh")
+    write_private(helper, "\n".join(lines).encode())
+    return helper
 
 
 def _other_users(configuration: LabConfiguration) -> tuple[str, ...]:

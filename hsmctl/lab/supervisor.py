@@ -28,6 +28,7 @@ from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.aws.network_changes import NetworkChanges
 from hsmctl.lab.aws.network_operations import network_gaps
 from hsmctl.lab.aws.past_metrics import PastMetrics
+from hsmctl.lab.aws.router import Before
 from hsmctl.lab.aws.services import LabData, create_event_history, create_moto, create_router, import_moto_when_idle
 from hsmctl.lab.client.host import EmulatedHost, client_hosts, start_hosts
 from hsmctl.lab.client.software import install, write_role
@@ -53,6 +54,7 @@ from hsmctl.lab.history import History, LabClock
 from hsmctl.lab.hsm.audit_log import AuditTrail
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.lab_network import LabNetwork
+from hsmctl.lab.slow_profile import SlowProfile, aws_call_seconds
 from hsmctl.lab.supervisor_calls import SETTLE_SECONDS, SupervisorCalls
 from hsmctl.lab.workload import Workload
 
@@ -179,7 +181,9 @@ class _Parts:
         )
         kms = self._kms(lab, configuration, subnet)
         self.network.key_stores = kms.connected_stores
-        self.create_router = replace(router, services={**router.services, "kms": kms})
+        self.create_router = replace(
+            router, services={**router.services, "kms": kms}, before=partial(_wait_then_check, lab, router.before)
+        )
         self.history = History(lab, configuration, self.clock, self.fleet, self.audit, self.service, router.answer)
         self.injector = FaultInjector(
             active=active,
@@ -243,6 +247,12 @@ class _Parts:
             Family.CLOUD: CloudFaults(),
             Family.NETWORK: self.network,
         }
+
+
+def _wait_then_check(lab: LabFolder, check_faults: Before, service: str, operation: str, region: str) -> None:
+    """Hold up a request to AWS if the lab is slow, and then apply the active faults to it."""
+    SlowProfile.read(lab.aws).wait(aws_call_seconds(operation))
+    check_faults(service, operation, region)
 
 
 def _serve(

@@ -14,7 +14,7 @@ from hsmctl.lab.aws.gateway import ControlCall
 from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.client.host import EmulatedHost, start_hosts
 from hsmctl.lab.client.software import configure
-from hsmctl.lab.context import CRYPTO_USER
+from hsmctl.lab.context import CRYPTO_USER, write_credential_helper
 from hsmctl.lab.faults.fault import new_fault
 from hsmctl.lab.faults.injection import FaultInjector
 from hsmctl.lab.folder import LabFolder, write_private
@@ -23,6 +23,7 @@ from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.managed_hsm import ManagedHsm
 from hsmctl.lab.hsm.program_clone import CloneOrder
 from hsmctl.lab.hsm.seed_keys import write_seed_keys
+from hsmctl.lab.slow_profile import SlowProfile
 from hsmctl.lab.workload import Workload
 
 SETTLE_SECONDS = 60.0
@@ -63,6 +64,7 @@ class SupervisorCalls:
             "activate": self._activate,
             "seed": self._seed,
             "equip": self._equip,
+            "slow": self._slow_down,
             "stop": self._stop,
             "inject": self._inject,
             "clear": self._clear,
@@ -117,6 +119,16 @@ class SupervisorCalls:
                 configure(host.installation, cluster_id, addresses, authority.read_bytes())
             self._history.catch_up(cluster_id)
             self._workload.start(cluster_id, authority)
+        return {}
+
+    def _slow_down(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Store the factor of the delays, and rewrite the credential helper and the SSH configuration for it."""
+        profile = SlowProfile(wanted["factor"])
+        profile.write(self._lab.aws)
+        for host in self._clients:
+            profile.write(host.installation.root)
+        write_credential_helper(self._lab)
+        start_hosts(self._lab, self._clients)
         return {}
 
     def _stop(self, _: Mapping[str, Any]) -> Mapping[str, Any]:

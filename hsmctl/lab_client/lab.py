@@ -96,6 +96,10 @@ class LabRunner(Service):
         self._check_nodes(_NOT_UP)
         self._program.equip(cluster.cluster_id)
 
+    def slow_down(self, factor: float) -> None:
+        """Give the running lab the delays of a slow account, multiplied by a factor; 0 removes them."""
+        self._program.slow_down(factor)
+
     def status(self) -> LabStatus:
         """The current state of the lab; changes nothing."""
         return self._program.status()

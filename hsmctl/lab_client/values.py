@@ -114,6 +114,8 @@ class LabStatus:
     """The active faults, oldest first."""
     seconds_behind: float = 0.0
     """How far the lab's clock is behind, while the cluster of a lab with a history is being created."""
+    slow_factor: float = 0.0
+    """The factor of a slow account's delays; 0 if the lab has none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

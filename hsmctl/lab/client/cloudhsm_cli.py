@@ -33,6 +33,7 @@ from hsmctl.lab.client.prompt import Prompt, standard
 from hsmctl.lab.client.release import as_printed_by
 from hsmctl.lab.client.session import ToolSession
 from hsmctl.lab.folder import keep_new_files_private
+from hsmctl.lab.slow_profile import CLIENT_START_SECONDS, LOGIN_SECONDS, SlowProfile, cli_command_seconds
 
 PROMPT = "aws-cloudhsm > "
 USAGE = 2
@@ -105,9 +106,11 @@ class Tool:
         self._prompt = prompt
         self._complaints = complaints
         self._dial = dial
+        self._profile = SlowProfile.read(installation.root)
 
     def run(self, words: Sequence[str]) -> int:
         """Run a command or an interactive session; returns the exit code."""
+        self._profile.wait(CLIENT_START_SECONDS)
         if words[:1] == ["interactive"]:
             return self._interactive(words[1:])
         session = self._session()
@@ -156,8 +159,7 @@ class Tool:
         if not words or words[0] in ("help", "--help", "-h"):
             return self._help(words[1:])
         try:
-            asked = parse(words)
-            data = HANDLERS[" ".join(asked.command.path)](session, asked)
+            data = self._handle(session, parse(words))
         except UsageMessage as error:
             write_now(self._complaints, f"{error}\n")
             return USAGE
@@ -169,6 +171,19 @@ class Tool:
             return 1
         write_now(self._prompt.shown, answer_text(0, as_printed_by(session.release, data)))
         return 0
+
+    def _handle(self, session: ToolSession, asked: ParsedCommand) -> Data:
+        """Run the handler of a command, and take as long as the command does in a slow lab."""
+        command = " ".join(asked.command.path)
+        began = time.monotonic()
+        logins_before = session.logins
+        data = None
+        try:
+            data = HANDLERS[command](session, asked)
+        finally:
+            seconds = cli_command_seconds(command, data, verbose=asked.typed("verbose"))
+            self._profile.wait(seconds + LOGIN_SECONDS * (session.logins - logins_before), since=began)
+        return data
 
     def _help(self, words: Sequence[str]) -> int:
         try:

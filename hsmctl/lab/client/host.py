@@ -8,6 +8,7 @@ from __future__ import annotations
 import getpass
 import logging
 import os
+import shlex
 import signal
 import socket
 import subprocess
@@ -25,6 +26,7 @@ from hsmctl.lab.client.host_of_connection import PID_FILE, descendants
 from hsmctl.lab.client.software import PYTHON_FOLDER, SYSTEM_PATH
 from hsmctl.lab.folder import LabFolder, write_private
 from hsmctl.lab.network.address_plan import NetworkPlan, host_name
+from hsmctl.lab.slow_profile import SlowProfile
 
 ADDRESS = "127.0.0.1"
 _SSHD = Path("/usr/sbin/sshd")
@@ -171,9 +173,9 @@ class EmulatedHost:
         write_private(folder / "sshd_config", "\n".join((*server, "")).encode())
 
     def ssh_entry(self) -> str:
-        """The host's entry in an SSH configuration."""
+        """The host's entry in an SSH configuration. In a slow lab, it leads through a tunnel."""
         folder = self.folder
-        client = (
+        client = [
             f"Host {self.name}",
             f"  HostName {ADDRESS}",
             f"  Port {self.port}",
@@ -182,7 +184,10 @@ class EmulatedHost:
             "  IdentitiesOnly yes",
             f'  UserKnownHostsFile "{folder}/known_hosts"',
             "  GlobalKnownHostsFile none",
-        )
+        ]
+        if factor := SlowProfile.read(self.installation.root).factor:
+            python = shlex.quote(sys.executable).replace("%", "%%")
+            client.append(f"  ProxyCommand {python} -P -m hsmctl.lab.client.tunnel %h %p {factor:g}")
         return "\n".join((*client, ""))
 
     def _listens(self) -> bool:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import os
 import sys
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -24,6 +25,7 @@ from hsmctl.lab.client.answer import SetupError
 from hsmctl.lab.client.configuration_file import Installation, read, select_cluster
 from hsmctl.lab.client.connection import Disconnected, HsmConnection, Refusal
 from hsmctl.lab.client.hsm_connections import ClusterConnections
+from hsmctl.lab.slow_profile import SlowProfile, library_call_seconds, library_reply_seconds
 
 _FIRST_SLOT = 0x2000000000000001
 _LABEL = "hsm1"
@@ -40,14 +42,20 @@ def stand_in(root: Path, header: Mapping[str, Any]) -> None:
 
 def _answer_requests(root: Path, version: str) -> None:
     library = _Library(Installation(root), version)
+    profile = SlowProfile.read(root)
     write = reserve_output()
     with suppress(Malformed, BrokenPipeError):
         while (request := read_frame(sys.stdin.buffer.read, LIMIT)) is not None:
             live_until_deadline(request)
+            began = time.monotonic()
+            seconds = library_call_seconds(request["op"])
             try:
                 for reply in library.answer(request):
+                    seconds += library_reply_seconds(request["op"], reply["ok"])
+                    profile.wait(seconds, since=began)
                     write_frame(write, {**reply, "id": request["id"]})
             except Refused as refused:
+                profile.wait(seconds, since=began)
                 write_frame(write, refused.reply(request["id"]))
 
 
@@ -60,7 +68,7 @@ class _Library:
         self._slots: dict[int, ClusterConnections] = {}
         self._hsm: HsmConnection | None = None
 
-    def answer(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, object]]:
+    def answer(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         """Yield the replies to one request; raises Refused."""
         try:
             if request["op"] == "hello":

@@ -41,6 +41,8 @@ class ToolSession:
     """The cluster id with which an interactive session was started."""
     interactive: bool = False
     dial: Dial = HsmConnection
+    logins: int = 0
+    """How many logins were tried."""
     _connected: dict[str, ClusterConnections] = field(default_factory=dict)
     _who: dict[str, ToolCredentials] = field(default_factory=dict)
 
@@ -102,6 +104,7 @@ class ToolSession:
         """Log in to a cluster."""
         if self.login_of(cluster):
             raise CommandError("A user is already logged in. Please logout first")
+        self.logins += 1
         cluster.login(login_of)
         self._who[cluster.cluster.cluster_id or ""] = login_of
 

@@ -50,6 +50,7 @@ class LabUp:
     "hsmctl lab up --mode NON_FIPS",
     "hsmctl lab up --empty --clients 3 --closed-groups",
     "hsmctl lab up --workload --key-changes 6000",
+    "hsmctl lab up --slow",
     limit=LONG,
     repeats=True,
     aliases=("start",),
@@ -113,6 +114,15 @@ class LabUp:
     show_default=True,
     help="With --workload: longest time a new key takes to reach another HSM.",
 )
+@click.option("--slow", is_flag=True, help="Answer as late as a slow but healthy account; also for an existing lab.")
+@click.option(
+    "--slow-factor",
+    cls=Rare,
+    type=click.IntRange(0, 10),
+    default=1,
+    show_default=True,
+    help="Multiply the delays of --slow, which this implies; 0 removes them.",
+)
 @click.option("--demo", is_flag=True, help="Give a new lab applications, two client hosts and a day of history.")
 @click.option("--empty", is_flag=True, help="Create subnets and a client host, but no cluster.")
 def up(
@@ -127,9 +137,11 @@ def up(
     clients: int,
     key_changes: int,
     copy_time: float,
+    slow_factor: int,
     *,
     closed_groups: bool,
     workload: bool,
+    slow: bool,
     demo: bool,
     empty: bool,
 ) -> int:
@@ -162,7 +174,11 @@ def up(
     for line in connection.use(LabRunner).up(options, empty=empty):
         session.out.say(line)
     took = connection.clock.monotonic() - began
+    if slow or typed("slow_factor"):
+        connection.use(LabRunner).slow_down(slow_factor)
     status = connection.use(LabRunner).status()
+    if status.slow_factor:
+        session.out.say(f"delays of a slow account, factor {status.slow_factor:g} (--slow-factor 0 removes them)")
     made = LabUp(clusters=status.clusters, hsms=len(status.nodes), seconds=round(took, 2), pss=spread(status))
     return session.show_local(UP, made, ContextKind.LAB)
 

@@ -64,6 +64,10 @@ class LabProgram:
         """Configure the client host's CloudHSM client for a cluster, unless it is already configured."""
         self._run("equip", cluster_id)
 
+    def slow_down(self, factor: float) -> None:
+        """Give the lab the delays of a slow account, multiplied by a factor; 0 removes them."""
+        self._run("slow", str(factor))
+
     def status(self) -> LabStatus:
         """The current state of the lab; changes nothing."""
         return _status(self._run("status"))
@@ -178,6 +182,7 @@ def _status(answer: Mapping[str, Any]) -> LabStatus:
         client_hosts=tuple(LabClientHost(**host) for host in answer["client_hosts"]),
         faults=tuple(LabFault(**fault) for fault in answer["faults"]),
         seconds_behind=answer["seconds_behind"],
+        slow_factor=answer["slow_factor"],
     )
 
 
