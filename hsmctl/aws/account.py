@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
+from contextvars import copy_context
 from functools import cached_property
 from threading import Lock, Thread
 from typing import Any, TypeVar
@@ -21,8 +22,6 @@ from hsmctl.base.settings import Context
 from hsmctl.base.text_format import some
 
 T = TypeVar("T")
-_REGION_SECONDS = 30.0
-"""Time limit for asking all other regions."""
 
 
 class Account:
@@ -124,13 +123,11 @@ class Account:
         return cluster, (*clusters, *clusters_there)
 
     def _elsewhere(self, cluster_id: str) -> Cluster:
-        clock = SystemClock()
         unread = []
         for region, outcome in in_parallel(
             [name for name in self._aws.regions() if name != self.region],
             lambda name: self._aws.plane_in(name, 2).clusters([cluster_id]),
-            clock=clock,
-            deadline=clock.monotonic() + _REGION_SECONDS,
+            clock=SystemClock(),
         ):
             if isinstance(outcome, Failed):
                 unread.append(region)
@@ -215,7 +212,7 @@ class Account:
         with self._lock:
             answer = mine if self._kept is None else self._kept.setdefault(question, mine)
         if answer is mine and background:
-            Thread(target=_fulfil, args=(mine, read), daemon=True).start()
+            Thread(target=copy_context().run, args=(_fulfil, mine, read), daemon=True).start()
         elif answer is mine:
             _fulfil(mine, read)
         return answer

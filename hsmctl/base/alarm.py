@@ -8,7 +8,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from hsmctl.base.errors import TimedOut, Unreachable
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.time_limit import current_limit, timed_out
 
 _AGAIN_SECONDS = 3.0
 """If the work still runs so long after its time limit, for example to close a connection, it is interrupted again."""
@@ -21,7 +22,7 @@ class _TimeIsUp(KeyboardInterrupt):
 
 def time_limit_error() -> Unreachable:
     """The error of a command that reached its time limit."""
-    return TimedOut("no response", "timed out", "increase --timeout")
+    return timed_out("no response")
 
 
 @contextmanager
@@ -62,12 +63,15 @@ def alarm(seconds: float, error: Callable[[], BaseException], again: float = _AG
 
 @contextmanager
 def alarm_paused() -> Iterator[None]:
-    """Time that the main thread spends here, such as at a prompt, does not count."""
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    left = signal.setitimer(signal.ITIMER_REAL, 0)
+    """Time that is spent here, such as at a prompt, does not count towards the time limit."""
+    limit = current_limit()
+    began = limit.age()
+    timer = None
+    if threading.current_thread() is threading.main_thread():
+        timer = signal.setitimer(signal.ITIMER_REAL, 0)
     try:
         yield
     finally:
-        signal.setitimer(signal.ITIMER_REAL, *left)
+        limit.paused_seconds += limit.age() - began
+        if timer:
+            signal.setitimer(signal.ITIMER_REAL, *timer)

@@ -19,9 +19,12 @@ import click
 from click.core import ParameterSource
 
 from hsmctl.aws.mfa_codes import MFA_CODES
+from hsmctl.base import time_limit as limits
 from hsmctl.base.alarm import stopped_after
 from hsmctl.base.command import PROGRAM_FOLLOWS, Command, OptionValue
 from hsmctl.base.output_files import STANDARD_OUTPUT
+from hsmctl.base.progress import followed
+from hsmctl.base.time_limit import limited_by
 from hsmctl.cli.command_files import checked_files
 from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
@@ -275,11 +278,12 @@ def verb(
             progress: AbstractContextManager[None] = nullcontext()
             if not is_quiet:
                 progress = session.out.progress(context.command_path.partition(" ")[2])
-            if (repeats or session.time_limit is not None) and not chooses_context:
-                _ask_for_mfa(session, command.params, named)
-            with _whole_limit(session, usual_limit), checked_files(context, session), progress:
-                _name_clusters(session, context.meta[_PARSED], named)
-                return function(session, *values, **named)
+            with limited_by(_time_limit(session, named, usual_limit, repeats=repeats)), _followed(repeats=repeats):
+                if (repeats or session.time_limit is not None) and not chooses_context:
+                    _ask_for_mfa(session, command.params, named)
+                with _whole_limit(session, usual_limit), checked_files(context, session), progress:
+                    _name_clusters(session, context.meta[_PARSED], named)
+                    return function(session, *values, **named)
 
         command = click.command(name, cls=Verb, help=cleandoc(function.__doc__ or ""))(call)
         command.other_way = other_way(command.params)
@@ -303,6 +307,27 @@ def verb(
         return command
 
     return declare
+
+
+def _time_limit(session: Session, named: Mapping[str, Any], usual_limit: str, *, repeats: bool) -> limits.TimeLimit:
+    """Return the time limit of the running command. In one that repeats, each round has the whole limit."""
+    limit = limits.TimeLimit()
+    if "timeout" in session.typed:
+        limit.typed = cast("float", session.typed["timeout"])
+    elif "deadline" in named and typed("deadline"):
+        limit.typed = named["deadline"]
+    if usual_limit == LONG:
+        limit.overall = Seconds().convert(LONG, None, None)
+    if not repeats:
+        limit.age = session.age
+    return limit
+
+
+def _followed(*, repeats: bool) -> AbstractContextManager[object]:
+    """Record what a command waits for, unless it repeats: an earlier round says nothing about this one."""
+    if repeats:
+        return nullcontext()
+    return followed()
 
 
 def _whole_limit(session: Session, usual_limit: str) -> AbstractContextManager[None]:

@@ -9,6 +9,7 @@ import queue
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Generic, TypeVar
@@ -159,7 +160,8 @@ class HostChoice:
                 if waiting_hosts and all(attempt.host in failures for attempt in running):
                     running.append(_Attempt(waiting_hosts.pop(0), self._clock.monotonic()))
                     decision.callback(running[-1].decided.set)
-                    threading.Thread(target=running[-1].run, args=(search, news), daemon=True).start()
+                    attempt = partial(running[-1].run, search, news)
+                    threading.Thread(target=copy_context().run, args=(attempt,), daemon=True).start()
                 try:
                     ended = news.get(timeout=self._head_start if waiting_hosts else None)
                 except queue.Empty:

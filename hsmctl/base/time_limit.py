@@ -1,0 +1,155 @@
+"""How long hsmctl waits. Commands, guards, the exporter and the terminal UI all ask here.
+
+Without --timeout, work goes on while answers arrive. The code that talks to AWS, a host or an HSM gives up after a
+silence (`patience`), and everything above it only waits for the overall limit (`seconds_left`, `end_of_limit`).
+With --timeout, that is the limit of both. So a service needs no number of seconds of its own.
+
+The limit in force belongs to the running command, and `FanOut` hands it on to its threads.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from datetime import timedelta
+
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import TimedOut
+from hsmctl.base.progress import Activity, current_activity
+from hsmctl.base.text_format import lasting
+
+SILENCE_SECONDS = 30.0
+"""An endpoint or a host that says nothing for so long counts as dead."""
+LONG_SILENCE_SECONDS = 150.0
+"""For a program that has started and is working. The key availability check alone is silent for 87 s."""
+OVERALL_SECONDS = 3600.0
+"""Ends work that never stops answering, so that scheduled jobs cannot pile up."""
+_SHORTEST_SUGGESTION = 120.0
+"""Long enough for the key availability check to answer."""
+_MARGIN = 1.5
+"""A suggested limit is so many times the estimated duration."""
+
+
+@dataclass(kw_only=True)
+class TimeLimit:
+    """The time limit of one command, or of each round of a command that repeats."""
+
+    typed: float | None = None
+    """The seconds of --timeout; None without the option."""
+    overall: float = OVERALL_SECONDS
+    """The seconds that count without the option."""
+    age: Callable[[], float] = lambda: 0.0
+    """Returns the seconds since the command started. If it stays 0, each piece of work has the whole limit."""
+    paused_seconds: float = 0.0
+    """Time at prompts, which does not count."""
+
+    @property
+    def seconds(self) -> float:
+        """Return the whole limit."""
+        if self.typed is None:
+            return self.overall
+        return self.typed
+
+    @property
+    def used(self) -> float:
+        """Return the seconds that count so far."""
+        return self.age() - self.paused_seconds
+
+    @property
+    def left(self) -> float:
+        """Return the seconds until the limit is reached."""
+        return max(0.0, self.seconds - self.used)
+
+
+_IN_FORCE: ContextVar[TimeLimit] = ContextVar("time_limit")
+
+
+def current_limit() -> TimeLimit:
+    """Return the limit in force; outside a command, as in the terminal UI, that of a command without --timeout."""
+    return _IN_FORCE.get(None) or TimeLimit()
+
+
+@contextmanager
+def limited_by(limit: TimeLimit) -> Iterator[None]:
+    """Put a limit in force for the work in this context."""
+    before = _IN_FORCE.set(limit)
+    try:
+        yield
+    finally:
+        _IN_FORCE.reset(before)
+
+
+def seconds_left() -> float:
+    """Return how long a piece of work may take. Without --timeout that is an hour at most, even in a long change."""
+    limit = current_limit()
+    if limit.typed is None:
+        return min(limit.left, OVERALL_SECONDS)
+    return limit.left
+
+
+def end_of_limit(clock: Clock) -> float:
+    """Return the monotonic time at which `seconds_left` are over."""
+    return clock.monotonic() + seconds_left()
+
+
+def patience(silence: float = SILENCE_SECONDS) -> float:
+    """Return how long to wait for one answer, or for a state: the `silence`, or what is left of a longer --timeout.
+
+    A --timeout does not shorten it, so that there is time to clean up after the limit.
+    """
+    limit = current_limit()
+    if limit.typed is None:
+        return silence
+    return max(silence, limit.left)
+
+
+def deadline_for_extras(clock: Clock, deadline: float | None = None) -> float:
+    """Return until when to wait for what a result can do without, such as audit logs; half of the time stays free.
+
+    `deadline` is the monotonic time at which the result is due, by default the end of the limit.
+    """
+    now = clock.monotonic()
+    seconds = seconds_left() if deadline is None else deadline - now
+    return now + min(patience(), max(0.0, seconds) / 2)
+
+
+def timed_out(what: str, *, silence: float | None = None, fix: str = "", activity: Activity | None = None) -> TimedOut:
+    """Return the error of a wait that ran out: what was waited for, how far the work got, and a larger limit.
+
+    Args:
+        what: the subject of the error, such as `no answer from app1`.
+        silence: what was given to `patience`, if the wait was for one answer.
+        fix: what to do if the other side is dead rather than slow.
+        activity: the work that was waited for, if it ran on another thread.
+    """
+    activity = activity or current_activity()
+    why = "timed out"
+    if silence is not None and current_limit().typed is None and seconds_left():
+        why += f" after {lasting(timedelta(seconds=silence))} of silence"
+    if activity.waiting_for and activity.waiting_for not in what:
+        why += f" while waiting for {activity.waiting_for}"
+    if tally := activity.slowest:
+        why += f"; {tally.says}"
+    hint = more_time(tally.seconds_to_go if tally else None)
+    if fix:
+        hint = fix + f", or {hint}"
+    return TimedOut(what, why, hint)
+
+
+def more_time(seconds_to_go: float | None = None) -> str:
+    """Return the advice to use a larger limit; `seconds_to_go` is what the work is estimated to need still."""
+    return f"allow more time with --timeout {larger_limit(seconds_to_go)}"
+
+
+def larger_limit(seconds_to_go: float | None = None) -> str:
+    """Return a value for --timeout that is at least twice the limit in force, and enough for the estimate."""
+    limit = current_limit()
+    in_force = min(limit.overall, OVERALL_SECONDS) if limit.typed is None else limit.typed
+    estimate = _MARGIN * (limit.used + (seconds_to_go or 0.0))
+    minutes = math.ceil(max(2 * in_force, estimate, _SHORTEST_SUGGESTION) / 60)
+    if minutes < 60:
+        return f"{minutes}m"
+    return f"{math.ceil(minutes / 60)}h"
