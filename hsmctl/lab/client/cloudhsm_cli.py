@@ -9,6 +9,7 @@ import logging
 import os
 import resource
 import sys
+import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -38,6 +39,7 @@ from hsmctl.lab.slow_profile import CLIENT_START_SECONDS, LOGIN_SECONDS, SlowPro
 PROMPT = "aws-cloudhsm > "
 USAGE = 2
 """clap's exit code for usage errors."""
+_CURSOR_QUERY = "\x1b[6n"
 _PANIC = (
     "thread 'CloudHSM Worker' panicked at 'failed to create appender: "
     'Os {{ code: {code}, message: "{message}" }}\', rolling.rs:499:53\n'
@@ -130,6 +132,9 @@ class Tool:
         except (SetupError, UsageMessage) as error:
             write_now(self._complaints, setup_error_text(error) if isinstance(error, SetupError) else f"{error}\n")
             return 1
+        if session.terminal_wait:
+            session.close()
+            return self._wait_for_terminal(session.terminal_wait)
         while line := self._read():
             if line.strip() in ("quit", "exit"):
                 break
@@ -137,6 +142,15 @@ class Tool:
                 self._typed(session, line)
         session.close()
         return 0
+
+    def _wait_for_terminal(self, manner: str) -> int:
+        """Behave like a line editor whose terminal does not answer; returns the exit code."""
+        if manner != "silent":
+            write_now(self._prompt.shown, _CURSOR_QUERY)
+        if manner != "gives-up":
+            threading.Event().wait()
+        write_now(self._complaints, "Error: The cursor position could not be read within a normal duration\n")
+        return 1
 
     def _read(self) -> str:
         """Read a command; as in the guide's examples, a line that ends with a backslash continues on the next one."""
@@ -174,6 +188,7 @@ class Tool:
 
     def _handle(self, session: ToolSession, asked: ParsedCommand) -> Data:
         """Run the handler of a command, and take as long as the command does in a slow lab."""
+        _check_page_size(asked.text("max-items"), session.largest_page)
         command = " ".join(asked.command.path)
         began = time.monotonic()
         logins_before = session.logins
@@ -201,6 +216,12 @@ class Tool:
             interactive=interactive,
             dial=self._dial,
         )
+
+
+def _check_page_size(size: str, largest: int) -> None:
+    """Refuse a value of `--max-items` above the largest, as clap refuses a number outside its range."""
+    if largest and size.isdigit() and int(size) > largest:
+        raise UsageMessage(f"error: invalid value '{size}' for '--max-items <MAX_ITEMS>': not in 1..={largest}")
 
 
 def _cluster_id(words: Sequence[str]) -> str:

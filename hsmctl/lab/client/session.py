@@ -183,6 +183,19 @@ class ToolSession:
         return str(self._settings.get("members_missing", ""))
 
     @property
+    def terminal_wait(self) -> str:
+        """Return how the interactive mode waits for the terminal (UNCONFIRMED); empty if it does not.
+
+        With `gives-up` and `waits` it asks for the cursor's position, and with `silent` it prints nothing.
+        """
+        return str(self._settings.get("interactive", ""))
+
+    @property
+    def largest_page(self) -> int:
+        """Return the most keys that `key list` accepts for a page, which AWS does not document; 0 for any number."""
+        return int(self._settings.get("largest_page", 0))
+
+    @property
     def release(self) -> Release:
         """Return the release of the Client SDK whose answers the tool gives."""
         return tuple(map(int, str(self._settings.get("version", NEWEST)).split(".")))
