@@ -60,6 +60,8 @@ class Context:
     password: Source | None = None
     passwords: Mapping[str, Source] = field(default_factory=dict)
     """Where the passwords of admins and other users are kept, by user name in lower case."""
+    admin_keys: Mapping[str, str] = field(default_factory=dict)
+    """The key of each admin for MFA and approvals, as a path or a `pkcs11:` URI, by user name in lower case."""
     crypto_users: tuple[str, ...] = ()
     """Further crypto users whose keys a sync check must list; a password that `passwords` lacks is asked for."""
     count_only_users: tuple[str, ...] = ()

@@ -191,7 +191,8 @@ class ConfigFile:
                 fix = f"choose one by its position, such as '{parts[0]}[{names.index(parts[1])}]'"
                 raise UsageError(str(key), f"several {parts[0]} have this name", fix)
             parts[1] = names.index(parts[1]) if parts[1] in names else len(names)
-        if parts[-2:-1] == ["passwords"] and isinstance(users := self._value(("context", context, *parts[:-1])), dict):
+        is_by_user = parts[-2:-1] in (["passwords"], ["admin_keys"])
+        if is_by_user and isinstance(users := self._value(("context", context, *parts[:-1])), dict):
             parts[-1] = next((user for user in users if user.lower() == str(parts[-1]).lower()), parts[-1])
         return ("context", context, *parts)
 

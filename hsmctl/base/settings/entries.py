@@ -76,6 +76,7 @@ class ClusterEntry:
     user: str = ""
     password: Source | None = None
     passwords: Mapping[str, Source] = field(default_factory=dict)
+    admin_keys: Mapping[str, str] = field(default_factory=dict)
     crypto_users: tuple[str, ...] | None = None
     count_only_users: tuple[str, ...] = ()
     """In addition to the context's."""

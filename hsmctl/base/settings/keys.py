@@ -30,6 +30,9 @@ class Kind(Enum):
     SOURCE = auto()
     SOURCES = auto()
     SECRET_FILE = auto()
+    KEY_PLACE = auto()
+    """The path of a private key, or its `pkcs11:` URI."""
+    KEY_PLACES = auto()
     TOKENS = auto()
     CLIENTS = auto()
     WAIVERS = auto()
@@ -55,6 +58,7 @@ CONTEXT_KEYS: Keys = {
     "user": Kind.TEXT,
     "password": Kind.SOURCE,
     "passwords": Kind.SOURCES,
+    "admin_keys": Kind.KEY_PLACES,
     "crypto_users": Kind.TEXTS,
     "count_only_users": Kind.TEXTS,
     "customer_ca": Kind.PATH,
@@ -111,6 +115,7 @@ CLUSTER_KEYS: Keys = {
     "user": Kind.TEXT,
     "password": Kind.SOURCE,
     "passwords": Kind.SOURCES,
+    "admin_keys": Kind.KEY_PLACES,
     "crypto_users": Kind.TEXTS,
     "count_only_users": Kind.TEXTS,
     "customer_ca": Kind.PATH,
@@ -130,10 +135,15 @@ MEMBER_KEYS: Mapping[Kind, Keys] = {
     Kind.CLUSTERS: CLUSTER_KEYS,
     Kind.ACCOUNTS: ACCOUNT_KEYS,
 }
-MAP_VALUES: Mapping[Kind, Kind] = {Kind.TEXT_MAP: Kind.TEXT, Kind.SOURCES: Kind.SOURCE}
+MAP_VALUES: Mapping[Kind, Kind] = {
+    Kind.TEXT_MAP: Kind.TEXT,
+    Kind.SOURCES: Kind.SOURCE,
+    Kind.KEY_PLACES: Kind.KEY_PLACE,
+}
 NAMED_BY: Mapping[str, str] = {"tokens": "name", "clients": "name", "waivers": "rule"}
 """The lists of tables, each with the key whose value stands for a table in a dotted name."""
 UI = "ui"
+URI_PREFIX = "pkcs11:"
 
 
 @dataclass(frozen=True, slots=True)

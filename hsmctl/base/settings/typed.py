@@ -14,7 +14,7 @@ from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import EXACT_PREFIX, SOURCE_FORMS, Source, SourceKind, parse_source
 from hsmctl.base.settings.hints import BLANKS, config_unset
-from hsmctl.base.settings.keys import MAP_VALUES, MEMBER_KEYS, NAMED_BY, Key, Kind, parse_key
+from hsmctl.base.settings.keys import MAP_VALUES, MEMBER_KEYS, NAMED_BY, URI_PREFIX, Key, Kind, parse_key
 from hsmctl.base.settings.values import nearest
 from hsmctl.base.text_file import lookalike
 
@@ -142,6 +142,12 @@ def _path(text: str) -> str:
     return str(Path(text).absolute())
 
 
+def _key_place(text: str) -> str:
+    if text.startswith(URI_PREFIX):
+        return text
+    return _path(text)
+
+
 def _source(text: str) -> dict[str, object]:
     kind, _, place = text.partition(":")
     service, _, user = place.partition("/")
@@ -179,5 +185,6 @@ _READERS: Mapping[Kind, Callable[[str], object]] = {
     Kind.LIBRARY: _path,
     Kind.PATHS: lambda text: [_path(word) for word in _texts(text)],
     Kind.SOURCE: _source,
+    Kind.KEY_PLACE: _key_place,
 }
 """Each raises ValueError with the reason and the fix."""

@@ -25,6 +25,7 @@ from hsmctl.base.settings.keys import (
     LAB_KEYS,
     TOKEN_KEYS,
     UI_KEYS,
+    URI_PREFIX,
     WAIVER_KEYS,
     Keys,
     Kind,
@@ -304,6 +305,17 @@ def _sources(raw: object, what: str, path: Path) -> Mapping[str, Source]:
     return {user.lower(): _source(each, f"{what}.{user}", path) for user, each in table(raw, what, path).items()}
 
 
+def _key_place(raw: object, what: str, path: Path) -> str:
+    text = _string(raw, what, path)
+    if text.startswith(URI_PREFIX):
+        return text
+    return str(_path(text, what, path))
+
+
+def _key_places(raw: object, what: str, path: Path) -> Mapping[str, str]:
+    return {user.lower(): _key_place(place, f"{what}.{user}", path) for user, place in table(raw, what, path).items()}
+
+
 def _file_source(raw: object, what: str, path: Path) -> Source:
     return Source(SourceKind.FILE, (_module(raw, what, path),))
 
@@ -330,6 +342,8 @@ PARSERS: Mapping[Kind, _Parser] = {
     Kind.SOURCE: _source,
     Kind.SOURCES: _sources,
     Kind.SECRET_FILE: _file_source,
+    Kind.KEY_PLACE: _key_place,
+    Kind.KEY_PLACES: _key_places,
     Kind.TOKENS: _tokens,
     Kind.CLIENTS: _clients,
     Kind.WAIVERS: _waivers,
