@@ -243,7 +243,7 @@ class HsmctlApp(SessionApp):
         try:
             opened = await call(partial(open_contexts, other_contexts, contexts, regions))
         except HsmctlError as error:
-            self.notify(f"{error}: {error.hint}", severity="error", markup=False)
+            self.show_error(error)
             return
         self._show_contexts(opened)
 

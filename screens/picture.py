@@ -68,7 +68,7 @@ async def _open(app: HsmctlApp, line: str) -> None:
     if isinstance(screen, BaseScreen):
         command = find_command(name, screen.menu.available_commands())
     if command is None or not isinstance(screen, BaseScreen):
-        raise UsageError(f"screen {name}", "it does not exist", "hsmctl ui, then ? lists the screens")
+        raise UsageError(f"screen {name}", "it does not exist", "in the terminal UI, ? lists the screens")
     await screen.perform(command, argument.strip())
 
 

@@ -162,7 +162,7 @@ def _verify_file(state: LocalState) -> JournalVerdict:
 
 def _accepted(records: Iterable[Mapping[str, object]]) -> tuple[str, ...]:
     return tuple(
-        f"on {str(each['at'])[:10]} by {each.get('os_user')}: {each.get('reason', 'hsmctl doctor --repair')}"
+        f"on {str(each['at'])[:10]} by {each.get('os_user')}: {each.get('reason', 'doctor --repair')}"
         for each in records
         if each["kind"] in (ACCEPTED, DAMAGE_ACCEPTED)
     )

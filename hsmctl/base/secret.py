@@ -29,7 +29,7 @@ _ENCRYPTED = frozenset({"SecretService", "libsecret", "kwallet", "macOS", "Windo
 SOURCE_FORMS = "secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER, 'command:PROGRAM ARGS', fd:N or prompt"
 """The sources as they are typed."""
 EXACT_PREFIX = "exact-command:"
-_SET_SOURCE = "give hsmctl config set the source"
+_SET_SOURCE = "set the source to"
 EXACT_COMMAND = f"if it is correct as it is, {_SET_SOURCE} '{EXACT_PREFIX}PROGRAM ARGS'"
 
 

@@ -374,7 +374,7 @@ class BaseScreen(DataScreen):
         hint = error.hint
         if isinstance(hint, Command) and hint.verb == "sync check":
             hint = " ".join((":check", *hint.known_words))
-        self.warn(f"{error}; {hint}")
+        self.warn(str(error) + "; " + hint)
 
     @on(HandedOver)
     async def _handed_over(self, event: HandedOver) -> None:

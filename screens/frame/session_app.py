@@ -12,10 +12,12 @@ from typing import TYPE_CHECKING, Any
 from hsmctl.screens.state.background_commands import BackgroundCommands
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.last_known import keep_last_known
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.preferences import Preferences, PreferencesFile, usable_interval
 from hsmctl.screens.state.session_group import OpenedContexts, UnopenedContext, context_name, open_sessions
+from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.base_app import BaseApp
 from textual.signal import Signal
 
@@ -126,6 +128,10 @@ class SessionApp(BaseApp[None]):
         """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
         self._start(partial(self._look, afresh=afresh), "look")
 
+    def show_error(self, error: HsmctlError) -> None:
+        """Show an error and its next step for a moment."""
+        self.notify(for_shell(error_text(error), self.session.connection.context), severity="error", markup=False)
+
     def name_skipped_hosts(self) -> None:
         """Say which client host was used instead of a broken one, and read the problem that was stored for that."""
         for session in self.sessions.members:
@@ -195,7 +201,7 @@ class SessionApp(BaseApp[None]):
         try:
             self.session.arming.arm(reason)
         except HsmctlError as error:
-            self.notify(f"{error}: {error.hint}", severity="error", markup=False)
+            self.show_error(error)
             return
         where = ""
         if self.sessions.many:

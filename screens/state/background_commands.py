@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from hsmctl.screens.state.background_threads import wait_for
+from hsmctl.screens.state.hints import error_text
 
 from hsmctl.base.errors import HsmctlError
 
@@ -57,7 +58,7 @@ class BackgroundCommands:
             answer = await wait_for(future)
         except HsmctlError as error:
             self.results.append(CommandResult(title, began, datetime.now(UTC), error=error))
-            app.notify(f"{error}: {error.hint}", title=title, severity="error", markup=False, timeout=15)
+            app.notify(error_text(error), title=title, severity="error", markup=False, timeout=15)
         else:
             if answer.plan:
                 message = _TOO_LATE

@@ -7,6 +7,7 @@ import shlex
 import click
 from hsmctl.screens.state.sync_check import CheckOptions
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.connection import Connection
 from hsmctl.sync.check_sources import choose_sources
@@ -62,7 +63,8 @@ def _parsed(line: str) -> click.Context:
         return parser.make_context("check", shlex.split(line), help_option_names=[])
     except click.NoSuchOption as error:
         if any(error.option_name in option.opts for option in check_sync.params):
-            raise UsageError(error.option_name, "it works only in a shell", f"hsmctl sync check {line}") from error
+            hint = "add it there to " + Command("sync check", cluster=SAME_CLUSTER)
+            raise UsageError(error.option_name, "it works only in a shell", hint) from error
         raise UsageError(error.option_name, "no such option", "use --via, --client, --timeout or --deep") from error
     except click.UsageError as error:
         raise UsageError("check", error.format_message().rstrip("."), "for example :check --via login") from error

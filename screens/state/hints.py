@@ -15,5 +15,5 @@ def error_hint(error: HsmctlError) -> str:
 def error_text(error: HsmctlError) -> str:
     """Return an error and its next step in one line, whose commands can still be completed."""
     if error.hint:
-        return f"{error} · " + error_hint(error)
+        return str(error) + " · " + error_hint(error)
     return str(error)

@@ -154,7 +154,8 @@ class IntegrationScreen(BaseScreen):
             mark = finding.level.mark
             says = capital(finding.says)
             if finding.fix:
-                lines += finding_lines(mark, capital(finding.what), f"{says}. Next: {finding.fix}", width, fix=fix)
+                with_step = self.runnable(says + ". Next: " + finding.fix)
+                lines += finding_lines(mark, capital(finding.what), with_step, width, fix=fix)
                 fix = ""  # the key runs only the first fix
             else:
                 lines += finding_lines(mark, capital(finding.what), says, width)

@@ -16,6 +16,7 @@ from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_hint
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.shared_forms import COMPARE, FAILED_LOGINS, MECHANISMS, RESET_LOGIN, TEST_TOKEN
+from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.state.token_reader import TokenReader
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.check_verdict import check_verdict, token_status
@@ -30,6 +31,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, value_or
 from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.settings import Context
 from hsmctl.base.settings.hints import FILE, NAME, set_token
 from hsmctl.base.text_format import counted
 from hsmctl.token.rules.mechanism import TokenFacts
@@ -39,13 +41,17 @@ _TEST = TEST_TOKEN._replace(key="T")
 _COMPARE_ALL = CHECK._replace(
     label="check sync", help="check now that every token has every key", available=has_several_tokens
 )
-_NO_TOKEN: tuple[Spans, ...] = (
-    (("The context has no PKCS#11 token.", TextRole.STRONG),),
-    (("A cluster with a client host and a crypto user needs none: open its Keys.", TextRole.MUTED),),
-    (("Add others in a shell, then start hsmctl again:", TextRole.MUTED),),
-    (),
-    ((f"  {set_token(NAME, module=FILE)}", TextRole.ACCENT),),
-)
+
+
+def _no_token_lines(context: Context) -> tuple[Spans, ...]:
+    add_token = for_shell(set_token(NAME, module=FILE), context)
+    return (
+        (("The context has no PKCS#11 token.", TextRole.STRONG),),
+        (("A cluster with a client host and a crypto user needs none: open its Keys.", TextRole.MUTED),),
+        (("Add others in a shell, then start hsmctl again:", TextRole.MUTED),),
+        (),
+        (("  " + add_token, TextRole.ACCENT),),
+    )
 
 
 class TokensScreen(OverallScreen):
@@ -65,8 +71,9 @@ class TokensScreen(OverallScreen):
     def __init__(self, sessions: SessionGroup) -> None:
         self._reader = TokenReader()
         self._facts: RowData[TokenFacts] = RowData(self)
+        no_token = _no_token_lines(sessions.members[0].connection.context)
         self.tokens: Table[ShownToken] = Table(
-            self._columns(sessions), lambda token: token.identity, id="tokens", empty=_NO_TOKEN
+            self._columns(sessions), lambda token: token.identity, id="tokens", empty=no_token
         )
         super().__init__(sessions, self.tokens)
 

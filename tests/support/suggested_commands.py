@@ -2,7 +2,8 @@
 
 The real command tree parses each command that is made. In the output of a run, each must also choose the context of
 that run, and the cluster that it is about: that of its HSM, and that of the text under which it stands, or else the
-typed one. A command that has become plain text on its way can do neither, and fails too.
+typed one. A command that has become plain text on its way can do neither, and fails too. So does an f-string that takes
+a command before it has its context, even if that text is never printed. `scripts/check-commands` reads the source.
 """
 
 import atexit
@@ -19,7 +20,8 @@ import click
 import hsmctl.app.root
 from hsmctl.app.root import NOUNS, root
 from hsmctl.aws.cluster import is_id
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Advice, AwsCommand, Blank, Command, parts_of
+from hsmctl.base.errors import HsmctlError
 from hsmctl.cli.output import Output
 
 _WITHOUT_CONTEXT = {"help", "lab", "explain", "completion", "version", "config", "ui"}
@@ -54,6 +56,12 @@ def watch_suggestions():
         if sys._getframe(1).f_code.co_name != "as_typed":  # tests also type wrong commands
             made.append(command)
 
+    def format_text(value, specification):
+        text = str(value)
+        if fault := flattening_fault(text, sys._getframe(1)):
+            log.write(f"{fault}\n".encode(errors="replace"))
+        return str.__format__(text, specification)
+
     def recording(method):
         def write(out, line):
             printed.append((out, out.runnable(line)))
@@ -85,10 +93,28 @@ def watch_suggestions():
 
     own_process = os.getpid()
     Command.__init__ = record
+    Advice.__format__ = format_text
+    HsmctlError.__format__ = format_text
     Output.write = recording(Output.write)
     Output.say = recording(Output.say)
     hsmctl.app.root.run = run
     return take_faults
+
+
+def flattening_fault(text, frame):
+    """What is wrong if the code of this frame puts the text into an f-string; empty if nothing."""
+    module = frame.f_globals.get("__name__", "")
+    if not module.startswith(("hsmctl.", "screens.")):
+        return ""
+    for part in parts_of(text):
+        is_command = isinstance(part, AwsCommand) or (isinstance(part, Command) and _needs_context(part))
+        if is_command and part.context is None:
+            return f"{module}:{frame.f_lineno}: an f-string makes plain text of `" + part + "`; join it with +"
+    return ""
+
+
+def _needs_context(command):
+    return command.verb.split()[0] not in _WITHOUT_CONTEXT - {"config", "ui"}
 
 
 def _listed_clusters(out):
@@ -236,7 +262,7 @@ def _subject_fault(command, typed, clusters, text_above):
         return ""
     ids_by_name = {cluster.name: cluster.cluster_id for cluster in clusters}
     chosen = ids_by_name.get(command.cluster, command.cluster)
-    mentioned = set(re.findall(r"cluster-[a-z0-9]{11}\b", text_above))
+    mentioned = set(re.findall(rf"cluster-[a-z0-9]{{11}}\b|{re.escape(chosen)}\b", text_above))
     for cluster in clusters:
         hsm_ids = {hsm.hsm_id for hsm in cluster.hsms}
         if cluster.cluster_id == chosen and hsm_ids & set(command.arguments):

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from hsmctl.app.commands.config_set import set_values, unset
-from hsmctl.base.command import advice_lines
+from hsmctl.base.command import Command, advice_lines
 from hsmctl.base.errors import Conflict, ExitCode, UsageError, explained
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import write_private
@@ -484,7 +484,7 @@ def init(session: Session) -> int:
         session.out.say(f"created the read-only context {context.name}, which is the default")
         for mistake in mistakes:
             session.out.say(f"warning: {mistake.key}: {mistake.why}")
-        session.out.say("next: hsmctl config check" if mistakes else "next: hsmctl status")
+        session.out.say("next: " + Command("config check" if mistakes else "status", cluster=None))
     else:
         with explained(where, "written"):
             write_private(where, EXAMPLE.encode())

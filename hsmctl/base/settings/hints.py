@@ -123,7 +123,8 @@ def example_hint(key: Key, context: str) -> str:
 
 def access_hint(account: str) -> str:
     """Return the setting that lets hsmctl read the network of another account."""
-    says = f"give account {account} a role with the policy of `hsmctl iam policy network`, and name it: "
+    policy = Command("iam policy", "network", cluster=None)
+    says = f"give account {account} a role with the policy of `" + policy + "`, and name it: "
     return says + config_set({f"accounts.{account}.role": NAME})
 
 

@@ -116,7 +116,7 @@ def old_copies(found: BackupCopies, facts: ClusterFacts) -> Iterator[Observation
     mine = _copies_of(found, facts.cluster)
     old = [each for each in mine if each.created and facts.at - each.created > _LONGEST_RETENTION]
     for each in old:
-        fix = f"hsmctl --region {_region(each)} backup list"
+        fix = Command("backup list", cluster=None, options={"--region": _region(each)})
         yield broken(f"{each.backup_id} in {_region(each)} is from {each.created:%Y-%m-%d}", each.backup_id, fix)
     if found.unread:
         yield _unread(found)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.settings.hints import INSTANCE, NAME, set_client
 from hsmctl.base.text_format import age, counted, some
@@ -103,14 +103,19 @@ def of_quotas(region: StandbyRegion, hsms: int, quotas: Outcome[RegionQuotas]) -
 def of_clone(region: StandbyRegion, hsms: int, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
     """The clone, and whether it has this number of HSMs."""
     clone = region.clone
-    there = f"hsmctl --region {region.name}"
+    in_region = {"--region": region.name}
     if clone is None:
-        copy = region.copy.backup_id if region.copy and not failure_of(region.copy, drills) else "COPY"
-        fix = f"{there} cluster create --from-backup {copy} --subnet SUBNET --subnet SUBNET"
+        copy = region.copy.backup_id if region.copy and not failure_of(region.copy, drills) else Blank("COPY")
+        options: dict[str, OptionValue] = {
+            "--from-backup": copy,
+            "--subnet": (Blank("SUBNET"), Blank("SUBNET")),
+            **in_region,
+        }
+        fix = Command("cluster create", cluster=None, options=options)
         return RecoveryFinding("clone", WARN, f"none in {region.name}; failover would start with a restore", fix)
     has = f"{clone.cluster_id} has {len(clone.active_hsms)} of {counted(hsms, 'HSM')}"
     says = f"{has}; restored {age(now, clone.created)} ago, and newer keys are not copied to it"
-    fix = f"{there} cluster scale {clone.cluster_id} --to {hsms}"
+    fix = Command("cluster scale", cluster=clone.cluster_id, options={"--to": str(hsms), **in_region})
     return RecoveryFinding("clone", *((OK, says, "") if len(clone.active_hsms) >= hsms else (WARN, says, fix)))
 
 
@@ -122,7 +127,7 @@ def of_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> Rec
     fix = f"add a client in {region.name}: " + set_client(NAME, source=INSTANCE)
     if clone and clone.active_hsms:
         what = f"configured for {clone.cluster_id}"
-        fix = f"hsmctl --region {region.name} client configure HOST --cluster {clone.cluster_id}"
+        fix = Command("client configure", Blank("HOST"), cluster=clone.cluster_id, options={"--region": region.name})
     if names := tuple(name for name, each in sorted(ready.items()) if isinstance(each, Ok) and each.value):
         return RecoveryFinding(topic, OK, f"{what}: {some(names)}", "", names)
     failed = (unread(topic, each) for each in ready.values() if isinstance(each, Failed))

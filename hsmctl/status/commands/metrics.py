@@ -19,7 +19,7 @@ from types import FrameType
 import click
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, joined
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.base.settings import Settings
@@ -168,7 +168,8 @@ def serve_metrics(
                 _publish(publishers, collection)
                 code = ExitCode.OK
             except HsmctlError as error:
-                log(logging.ERROR, f"metrics were not published: {error}; {error.hint}".removesuffix("; "))
+                failure = joined("; ", ("metrics were not published: " + str(error), error.hint))
+                log(logging.ERROR, session.out.runnable(failure))
                 code = error.exit_code
             if sync_checks and not (checking and checking.is_alive()):
                 checking = Thread(target=check_keys, name="sync checks", daemon=True)

@@ -168,7 +168,7 @@ class ClusterScreen(ClusterBaseScreen):
         if repair := self.finished_repair:
             lines += [*finished_repair_lines(repair, room), ()]
         if hsm:
-            lines += hsm_description(cluster, hsm, self.fleet, room.width)
+            lines += hsm_description(cluster, hsm, self.fleet, room.width, self.runnable)
         elif cluster.hsms:  # the selected one was removed, and its repair may go on
             lines += problem_lines(self.cluster_problems()[:1], room.width)
         return lines

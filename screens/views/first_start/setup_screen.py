@@ -227,4 +227,4 @@ def _result_lines(mark: Mark, text: str, fix: str, width: int) -> Iterator[Spans
     yield sign(mark), SPACE, (first, TextRole.PLAIN)
     yield from (((f"  {line}", TextRole.PLAIN),) for line in more)
     if fix:
-        yield from (((f"  {line}", TextRole.MUTED),) for line in wrap_text(printable(f"next: {fix}"), width - 2))
+        yield from (((f"  {line}", TextRole.MUTED),) for line in wrap_text(printable("next: " + fix), width - 2))

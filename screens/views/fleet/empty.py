@@ -12,6 +12,7 @@ from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
@@ -63,7 +64,8 @@ def aws_error_lines(error: HsmctlError, session: ContextSession) -> Iterator[Spa
     yield ("► ", TextRole.ACCENT), (hint or "press r to try again", TextRole.PLAIN)
     yield ()
     when = "now" if isinstance(error, Unreachable) else "when that is fixed"
-    steps = [("r", f"try again {when}"), ("hsmctl config show", "show the account, region and profile in use")]
+    show_settings: str = for_shell(Command("config show", cluster=None), session.connection.context)
+    steps = [("r", f"try again {when}"), (show_settings, "show the account, region and profile in use")]
     if not session.connection.context.name:
         steps += [("hsmctl config setup", "connect to your clusters"), _LAB]
     elif session.lab and isinstance(error, Unreachable):

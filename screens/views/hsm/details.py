@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.state.capitals import capital
@@ -30,8 +30,10 @@ _VALUE = 7
 """Widths of the texts beside a plot of one line."""
 
 
-def hsm_findings(cluster: Cluster, hsm_id: str, fleet: FleetState, width: int) -> Iterator[Spans]:
-    """Show what is wrong with an HSM; `f` fixes the first problem."""
+def hsm_findings(
+    cluster: Cluster, hsm_id: str, fleet: FleetState, width: int, runnable: Callable[[str], str]
+) -> Iterator[Spans]:
+    """Show what is wrong with an HSM; `f` fixes the first problem. `runnable` gives commands their context."""
     for index, problem in enumerate(problems_of_hsm(cluster, hsm_id, fleet)):
         says = problem.sync_finding.effect if problem.sync_finding else ""
         if index == 0 and problem.remedy.repair and problem.remedy.repair.title:
@@ -39,14 +41,16 @@ def hsm_findings(cluster: Cluster, hsm_id: str, fleet: FleetState, width: int) -
             yield from (*repair_lines(problem.remedy.repair, Size(width, 0)), ())
         else:
             fix = "" if index else fix_title(problem.next_step)
-            says = says or f"Next: {next_step_text(problem)}"
+            says = says or runnable("Next: " + next_step_text(problem))
             yield from finding_lines(problem.mark, capital(problem.says), says, width, fix=fix)
 
 
-def hsm_description(cluster: Cluster, hsm: Hsm, fleet: FleetState, width: int) -> list[Spans]:
+def hsm_description(
+    cluster: Cluster, hsm: Hsm, fleet: FleetState, width: int, runnable: Callable[[str], str]
+) -> list[Spans]:
     """Show what is wrong with an HSM and what to do, then AWS's description."""
     return [
-        *hsm_findings(cluster, hsm.hsm_id, fleet, width),
+        *hsm_findings(cluster, hsm.hsm_id, fleet, width, runnable),
         *section("", (fact for fact in hsm_facts(hsm) if fact[0] != "ID"), width),
     ]
 

@@ -190,7 +190,7 @@ class HsmScreen(ClusterBaseScreen):
     def describe(self, width: int) -> Description | None:
         """Describe what is wrong with the HSM, and its facts."""
         if self.hsm:
-            return (self._hsm_id, hsm_description(self.cluster, self.hsm, self.fleet, width))
+            return (self._hsm_id, hsm_description(self.cluster, self.hsm, self.fleet, width, self.runnable))
         return None
 
     def action_open(self) -> None:
@@ -319,7 +319,7 @@ class HsmScreen(ClusterBaseScreen):
             return problem_lines(self.cluster_problems()[:1], room.width)
         facts = [fact for fact in hsm_facts(self.hsm) if fact[0] not in ("ID", "state", "type", "zone")]
         facts += [("VPC", self.cluster.vpc_id), ("security group", self.cluster.security_group)]
-        lines = list(hsm_findings(self.cluster, self._hsm_id, self.fleet, room.width))
+        lines = list(hsm_findings(self.cluster, self._hsm_id, self.fleet, room.width, self.runnable))
         if isinstance(self._history, HsmHistory):
             lines += health_lines(self._history, room.width)
         lines += client_lines(self._paths, self._hsm_id, room.width)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage
+from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.column import apart, wrap_spans
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
@@ -246,7 +247,7 @@ def _context_lines(context: Context, width: int) -> Iterator[Spans]:
         "Passwords": _passwords_text(context),
     }
     for name, value, fix in needed:
-        text = value or f"Next: {fix}"
+        text = value or for_shell("Next: " + fix, context)
         mark = Mark.REPORTED if value else Mark.BAD
         yield from _check_lines(sign(mark), name, text, width)
     for name, value in optional.items():

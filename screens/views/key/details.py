@@ -63,7 +63,7 @@ def key_lines(row: KeyRow, width: int, *, checked: str, no_report: str) -> list[
         fix, _ = lint_fix(violation)
         says = f"{capital(violation.rule.why)}."
         if not fix:
-            says += f" Next: {violation.fix}"
+            says += " Next: " + violation.fix
         if index > 0 or sync.differs:
             fix = ""  # the key runs only the first fix
         title = f"This key {violation.saw}"

@@ -254,7 +254,7 @@ class OverviewScreen(ClusterBaseScreen):
         """Describe the selected HSM, or the selected problem in full and the facts of the cluster."""
         for hsm in self.cluster.hsms:
             if hsm.hsm_id == self._selected_hsm:
-                return hsm.hsm_id, hsm_description(self.cluster, hsm, self.fleet, width)
+                return hsm.hsm_id, hsm_description(self.cluster, hsm, self.fleet, width, self.runnable)
         problem_text = []
         if self.problem:
             problem_text = [*problem_lines((self.problem,), width), ()]

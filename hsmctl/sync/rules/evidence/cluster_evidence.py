@@ -156,10 +156,10 @@ class NextStep:
         if self.done:
             title += " (done)"
         if not self.command:
-            return (f"{title}. {self.says}",)
+            return (f"{title}. " + self.says,)
         if self.action is StepAction.REPLACE and self.says:
-            return f"{title}: {self.command}", f"  {self.says}"
-        return (f"{title}: {self.command}",)
+            return f"{title}: " + self.command, "  " + self.says
+        return (f"{title}: " + self.command,)
 
 
 @dataclass(frozen=True, slots=True)
