@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,9 +16,11 @@ import pytest
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings.entries import CliMode
 from hsmctl.host.approval import SigningKey
 from hsmctl.host.io import cli_answers as read
-from hsmctl.host.io.cli_prompt import CliDialog
+from hsmctl.host.io.cli_channel import CliChannel
+from hsmctl.host.io.cli_modes import ModeChoice
 from hsmctl.host.io.cli_session import CliSession
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic
@@ -70,8 +73,10 @@ class Replies:
         pass
 
 
-def dialog(reply: str, questions: tuple[str, ...] = ()) -> CliDialog:
-    return CliDialog(Replies(reply, questions), SystemClock(), 5)
+def dialog(reply: str, questions: tuple[str, ...] = ()) -> CliChannel:
+    terminal = Replies(reply, questions)
+    program = SimpleNamespace(client="app1", cluster_option=(), start_interactive=lambda: terminal, run_single=None)
+    return CliChannel(program, ModeChoice(CliMode.INTERACTIVE, SystemClock()), SystemClock())
 
 
 def good(data: object) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 from pathlib import Path
 
 from hsmctl.base.secret import Source
@@ -38,6 +39,15 @@ class TokenEntry:
         return client == (self.host or "local")
 
 
+class CliMode(StrEnum):
+    """How cloudhsm-cli is run on a client host."""
+
+    AUTO = "auto"
+    """In its interactive mode if that comes up, and else with single commands."""
+    INTERACTIVE = "interactive"
+    SINGLE = "single"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientEntry:
     """A client host: how it is reached, its identity in AWS, and the paths of its CloudHSM client.
@@ -56,6 +66,7 @@ class ClientEntry:
     """Instance, interface, address or prefix in AWS; `net explain` needs it."""
     cli: str = ""
     """Path of cloudhsm-cli on the host; empty for the default."""
+    cli_mode: CliMode = CliMode.AUTO
     config_folder: str = ""
     """Folder of cloudhsm-cli.cfg and customerCA.crt on the host; empty for the default."""
     python: str = ""

@@ -24,6 +24,7 @@ class Kind(Enum):
     ACCOUNT_ID = auto()
     STATE_URL = auto()
     CONTEXT_KIND = auto()
+    CLI_MODE = auto()
     PATH = auto()
     PATHS = auto()
     LIBRARY = auto()
@@ -107,6 +108,7 @@ CLIENT_KEYS: Keys = {
     "port": Kind.PORT,
     "source": Kind.TEXT,
     "cli": Kind.TEXT,
+    "cli_mode": Kind.CLI_MODE,
     "config_folder": Kind.TEXT,
     "python": Kind.TEXT,
     "sudo": Kind.FLAG,

@@ -173,6 +173,7 @@ _READERS: Mapping[Kind, Callable[[str], object]] = {
     Kind.ACCOUNT_ID: str,
     Kind.STATE_URL: str,
     Kind.CONTEXT_KIND: str,
+    Kind.CLI_MODE: str,
     Kind.TEXTS: _texts,
     Kind.COMMAND: _command,
     Kind.FLAG: _flag,

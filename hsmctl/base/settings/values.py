@@ -33,7 +33,7 @@ from hsmctl.base.settings.keys import (
 )
 
 if TYPE_CHECKING:
-    from hsmctl.base.settings.entries import AccountEntry, ClientEntry, ClusterEntry, TokenEntry
+    from hsmctl.base.settings.entries import AccountEntry, ClientEntry, CliMode, ClusterEntry, TokenEntry
     from hsmctl.base.state_url import StateUrl
     from hsmctl.base.waiver import Waiver
 
@@ -281,6 +281,15 @@ def _kind(raw: object, what: str, path: Path) -> ContextKind:
     return ContextKind(word)
 
 
+def _cli_mode(raw: object, what: str, path: Path) -> CliMode:
+    from hsmctl.base.settings.entries import CliMode
+
+    word = _string(raw, what, path)
+    if word not in list(CliMode):
+        raise UsageError(what, f"unknown mode {word}", nearest(word, CliMode) or "use auto, interactive or single")
+    return CliMode(word)
+
+
 def _path(raw: object, what: str, path: Path) -> Path:
     """Return a path; a relative one starts at the folder of the configuration file."""
     return path.parent / at_home(_string(raw, what, path))
@@ -336,6 +345,7 @@ PARSERS: Mapping[Kind, _Parser] = {
     Kind.ACCOUNT_ID: _account,
     Kind.STATE_URL: _state,
     Kind.CONTEXT_KIND: _kind,
+    Kind.CLI_MODE: _cli_mode,
     Kind.PATH: _path,
     Kind.PATHS: _paths,
     Kind.LIBRARY: _module,

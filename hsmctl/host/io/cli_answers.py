@@ -21,6 +21,7 @@ from typing import Any
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import DeviceError, HsmctlError, Unreachable
+from hsmctl.base.secret import Secret
 from hsmctl.host.rules.cli_messages import as_error
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, approvals
@@ -61,6 +62,36 @@ class CliAnswer:
     def members(self) -> dict[str, Any]:
         """The members of an object; empty if the answer is a text or nothing."""
         return self.data if isinstance(self.data, dict) else {}
+
+
+@dataclass(frozen=True, slots=True)
+class CliExchange:
+    """What cloudhsm-cli has printed when it started, or for a command, or for the reply to a question."""
+
+    command: str
+    """The command without its options, or `cloudhsm-cli interactive` for the start of a session."""
+    printed: str
+    """With control sequences and the names of users and keys, but without passwords."""
+    seconds: float
+
+
+CliListener = Callable[[CliExchange], None]
+
+
+def ignore_exchange(_: CliExchange) -> None:
+    """Do nothing; the listener of those who need only the answers."""
+
+
+def command_name(line: str) -> str:
+    """Return a command without its options."""
+    return " ".join(line.split(" --", maxsplit=1)[0].split())
+
+
+def without_password(text: str, *passwords: Secret) -> str:
+    """Return the text with asterisks in place of these passwords."""
+    for password in filter(None, (password.reveal() for password in passwords)):
+        text = text.replace(password, "***")
+    return text
 
 
 def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:

@@ -1,8 +1,8 @@
-"""Runs cloudhsm-cli on client hosts and on this machine, in interactive sessions.
+"""Runs cloudhsm-cli on client hosts and on this machine.
 
-One session serves all commands without a login and stays open, because every new process connects to every HSM again.
-A login takes that session over and ends it. The password is sent at the prompt: cloudhsm-cli also accepts environment
-variables, but root and other processes of the same user can read those. Before every login `user list` is read.
+The interactive mode is preferred: every new process connects to every HSM again, and a single command has the PIN in
+its environment, which root and other processes of the same user can read. One session serves all commands without a
+login and stays open. A login takes that session over and ends it. Before every login `user list` is read.
 
 SDK 5 addresses clusters and never a single HSM, so every answer covers the HSMs that the host is connected to. A change
 that ends in Unreachable may have happened; check before repeating it.
@@ -13,23 +13,30 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, HsmctlError, MfaRequired, PinRefused, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, MfaRequired, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry, CliMode
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, patience
 from hsmctl.host.approval import LoginGate, SigningKey
 from hsmctl.host.io import cli_answers as read
-from hsmctl.host.io.cli_answers import CliAnswer
-from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog
+from hsmctl.host.io.cli_answers import CliAnswer, CliListener
+from hsmctl.host.io.cli_channel import CliChannel
+from hsmctl.host.io.cli_modes import ModeChoice
+from hsmctl.host.io.cli_prompt import PASSWORD
 from hsmctl.host.io.cli_session import CliSession
-from hsmctl.host.io.cli_version import read_version
-from hsmctl.host.io.context_clients import CONNECT_SECONDS, ConnectedClient, ContextClients
+from hsmctl.host.io.cli_single import LAUNCHER
+from hsmctl.host.io.cli_version import parse_version, read_version
+from hsmctl.host.io.context_clients import ConnectedClient, ContextClients, TerminalHost
 from hsmctl.host.io.host_files import HostFiles, check_no_sdk3, parse_configuration, without_availability_check
 from hsmctl.host.io.trusted_ca import read_trusted_ca
+from hsmctl.host.rules.cli_session_commands import login_line
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken
@@ -38,12 +45,11 @@ from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
+    from hsmctl.host.client_host import CommandResult
     from hsmctl.host.io.client_hosts import HostConnections
     from hsmctl.host.io.isolated_cli import IsolatedCli
     from hsmctl.host.io.terminal import Terminal
 
-SECONDS = 150.0
-"""The time limit for one command. The key availability check alone takes up to 87 s (measured)."""
 _IS_READABLE = ("sh", "-c", 'IFS= read -r path; test -r "$path"')
 _NOT_LOGGED_IN = "You must be logged in"
 
@@ -51,7 +57,16 @@ _NOT_LOGGED_IN = "You must be logged in"
 class CliConsoles:
     """The client hosts of the context with cloudhsm-cli."""
 
-    def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], gate: LoginGate, clock: Clock) -> None:
+    def __init__(
+        self,
+        hosts: HostConnections,
+        entries: Sequence[ClientEntry],
+        gate: LoginGate,
+        clock: Clock,
+        state_folder: Path | None = None,
+    ) -> None:
+        """`state_folder` is where the hosts without an interactive mode are remembered."""
+        self._choices = {entry.name: ModeChoice.of_client(entry, clock, state_folder) for entry in entries}
         self._clients = ContextClients(hosts, entries, clock)
         self._gate = gate
         self._clock = clock
@@ -61,10 +76,20 @@ class CliConsoles:
         return self._clients.names()
 
     @contextmanager
-    def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[CliConsole]:
+    def open(
+        self,
+        host: str,
+        cluster_id: str,
+        config: str = "",
+        *,
+        mode: CliMode = CliMode.AUTO,
+        listener: CliListener = read.ignore_exchange,
+    ) -> Iterator[CliConsole]:
         """Open cloudhsm-cli on a host, for one cluster; `config` is a file there that replaces its configuration.
 
         It does not check which cluster the host serves: everything else opens a console with `ConsoleChooser`.
+        Another `mode` than AUTO is used whatever is set or known for the host, and nothing is remembered of it.
+        `listener` gets everything that the program prints, without passwords.
 
         Raises:
             Conflict: no such host, or no cloudhsm-cli on it.
@@ -72,36 +97,82 @@ class CliConsoles:
             Unreachable: it did not answer.
         """
         with self._clients.connected(host) as client, ExitStack() as stack:
-            yield CliConsole(client, cluster_id, self._gate, self._clock, stack, config)
+            choice = self._choices[host] if mode is CliMode.AUTO else ModeChoice(mode, self._clock)
+            yield CliConsole(client, cluster_id, _Means(self._gate, self._clock, choice, listener), stack, config)
+
+
+@dataclass(frozen=True, slots=True)
+class _Means:
+    """What a console works with, whatever its configuration file is."""
+
+    gate: LoginGate
+    clock: Clock
+    choice: ModeChoice
+    listener: CliListener
+
+
+@dataclass(frozen=True, slots=True)
+class _HostProgram:
+    """cloudhsm-cli as the host's login would start it."""
+
+    host: TerminalHost
+    client: str
+    cli: str
+    config: str
+    cluster_option: tuple[str, ...] = ()
+
+    def start_interactive(self) -> Terminal:
+        """Start the interactive mode in a terminal."""
+        return self.start("interactive", *self.cluster_option)
+
+    def start(self, *arguments: str) -> Terminal:
+        """Start the program in a terminal."""
+        return self.host.open_terminal((*self._env, self.cli, *arguments), time.monotonic() + patience())
+
+    def run_single(self, stdin: bytes, deadline: float) -> CommandResult:
+        """Run the program behind `LAUNCHER` with this input."""
+        try:
+            return self.host.run((*self._env, *LAUNCHER, self.cli), stdin, deadline)
+        except Unreachable as error:
+            raise type(error)(f"no answer from cloudhsm-cli on {self.client}", error.why, error.hint) from error
+
+    @property
+    def _env(self) -> tuple[str, ...]:
+        """Return the command that names the configuration; the host's environment may name another file."""
+        return ("env", f"CLOUDHSM_CONFIG_FILENAME={self.config}")
 
 
 class CliConsole:
     """cloudhsm-cli on one connected host."""
 
-    def __init__(
-        self, client: ConnectedClient, cluster_id: str, gate: LoginGate, clock: Clock, stack: ExitStack, config: str
-    ) -> None:
+    def __init__(self, client: ConnectedClient, cluster_id: str, means: _Means, stack: ExitStack, config: str) -> None:
         """Prepare the console without starting anything. Sessions are closed with `stack`."""
         self._client = client
         self._client_host, self._files, entry = client
-        self._cli = entry.cli or CLI
         self._has_own_file = bool(config)
         self._config = config or f"{entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
+        self._program = _HostProgram(self._client_host, entry.name, entry.cli or CLI, self._config)
         self._usual_ca_path = f"{entry.config_folder or CLI_FOLDER}/customerCA.crt"
         self._usual_ca = ""
         """Read together with the configuration, which nearly always names this file."""
         self._cluster_id = cluster_id
-        self._gate = gate
-        self._clock = clock
+        self._means = means
+        self._gate = means.gate
+        self._clock = means.clock
         self._stack = stack
         self._reader_lock = threading.Lock()
         # No cached_property: in Python 3.11 it has one lock for all instances, so hosts would wait for each other.
         self._known_configuration: ClientConfiguration | None = None
-        self._open_reader: CliDialog | None = None
+        self._open_reader: CliChannel | None = None
         self.host = entry.name
 
-    def version(self) -> str:
-        """Read the release of cloudhsm-cli, in a terminal and with its configuration. This needs no HSM.
+    @property
+    def mode(self) -> CliMode:
+        """Return the mode that is used; AUTO until the first command has shown it."""
+        return self._means.choice.mode
+
+    def version(self, *, in_terminal: bool = True) -> str:
+        """Read the release of cloudhsm-cli with its configuration, by default in a terminal. This needs no HSM.
 
         Raises:
             Conflict: the configuration or a file that it names cannot be read, or the program is missing or fails.
@@ -117,28 +188,46 @@ class CliConsole:
                 raise Conflict(
                     f"{self.host}: {path}", why, "let the login read it, or remove it from the configuration"
                 )
-        with closing(self._start("--version")) as terminal:
-            return read_version(terminal, time.monotonic() + CONNECT_SECONDS, self.host)
+        if not in_terminal:
+            result = self._program.run_single(b"\n--version\n", time.monotonic() + patience())
+            return parse_version(result.stdout + result.stderr, self.host)
+        with closing(self._program.start("--version")) as terminal:
+            return read_version(terminal, time.monotonic() + patience(), self.host)
+
+    def ask(self, line: str) -> CliAnswer:
+        """Run a command without a login, as it would be typed. Threads that log in at the same time share a session."""
+        with self._reader_lock:
+            return self._reader.ask(line)
+
+    def require_session(self, lines: Sequence[str]) -> None:
+        """Check that the interactive mode comes up, which the commands in `lines` need.
+
+        Raises:
+            NoSession: it does not. The hint has the commands to type.
+        """
+        with self._reader_lock:
+            self._reader.require_session(lines)
 
     def hsms(self) -> tuple[HsmInfo, ...]:
         """Return the HSMs that this host is connected to."""
-        return self._reader.hsms()
+        with self._reader_lock:
+            return self._reader.hsms()
 
     def users(self) -> tuple[HsmUser, ...]:
         """Return all users of the cluster."""
-        return read.users(self._run("user list"))
+        return read.users(self.ask("user list"))
 
     def anchors(self) -> tuple[Anchor, ...]:
         """Return the trust anchors for client certificates."""
-        return read.anchors(self._run("cluster mtls list-trust-anchors"))
+        return read.anchors(self.ask("cluster mtls list-trust-anchors"))
 
     def quorum(self) -> tuple[Mapping[str, int | None], Sequence[QuorumToken] | None]:
         """Return the approvals that each service needs, and the open tokens.
 
         No approvals are 0. None stands for a value about which HSMs disagree, and for tokens that are not listed.
         """
-        values = read.quorum_values(self._run("quorum token-sign list-quorum-values"))
-        return values, read.open_tokens(self._run)
+        values = read.quorum_values(self.ask("quorum token-sign list-quorum-values"))
+        return values, read.open_tokens(self.ask)
 
     def configuration(self) -> ClientConfiguration:
         """Return the configuration of cloudhsm-cli on this host."""
@@ -163,8 +252,8 @@ class CliConsole:
                 "its admin has a password",
                 Command("user list", cluster=SAME_CLUSTER),
             )
-        with self._conversation() as conversation:
-            conversation.ask("cluster activate", {PASSWORD: password})
+        with closing(self._take_reader()) as channel:
+            channel.ask("cluster activate", {PASSWORD: password})
 
     @contextmanager
     def login(self, login: Login, role: Role, factor: SigningKey | None = None) -> Iterator[CliSession]:
@@ -175,24 +264,28 @@ class CliConsole:
         Raises:
             Denied: the password was not sent: the user is locked or differs between HSMs, or it was refused before.
             PinRefused: the cluster refused the password.
+            NoSession: MFA needs the interactive mode, and the host has none.
         """
         self._check_user(login, role, factor)
         entry = self._configuration.of(self._cluster_id)
         checks_availability = role is Role.CRYPTO_USER and entry is not None and entry.availability_check
-        with closing(self._take_reader()) as conversation:
-            session = CliSession(conversation, self._files, login.user, checks_availability=checks_availability)
+        with closing(self._take_reader()) as channel:
+            session = CliSession(channel, self._files, login.user, checks_availability=checks_availability)
+            channel.start()
+            if factor:
+                channel.require_session([f"{login_line(login.user, role)} mfa-token-sign --token FILE"])
+            if not channel.is_interactive:  # the login of single commands is tested with `key list`
+                session.check_two_hsms("key list")
             self._log_in(session, login, self.host, role, factor)
             try:
                 yield session
             except HsmctlError as error:
-                if _NOT_LOGGED_IN not in str(error):
-                    raise
-                # A login succeeds if the first HSM accepts it. Another has refused it, and would lock the user.
-                replica = Replica(name=self.host, cluster_id=self._cluster_id)
-                with self._gate(replica, login, self._clock.monotonic() + SECONDS):
-                    why = "an HSM rejected the login; the password may differ between HSMs"
-                    fix = "find out which password is the current one; see hsmctl help troubleshooting"
-                    raise PinRefused(f"user {login.user}", why, fix) from error
+                if channel.refusal or _NOT_LOGGED_IN in str(error):
+                    self._record_late_refusal(login)
+                raise
+            if channel.refusal:  # the caller has done without that answer
+                with suppress(Denied):
+                    self._record_late_refusal(login)
 
     def join(self, session: CliSession, login: Login, role: Role) -> None:
         """Log a session of another cluster in to this one too, as replication needs; raises the errors of `login`."""
@@ -204,7 +297,7 @@ class CliConsole:
         """Open a console that lists keys which one HSM holds alone, on a temporary copy of the configuration."""
         with closing(HostFiles(self._client_host, self._clock)) as files, ExitStack() as stack:
             text = without_availability_check(self._config, files.read(self._config))
-            console = CliConsole(self._client, self._cluster_id, self._gate, self._clock, stack, files.put(text))
+            console = CliConsole(self._client, self._cluster_id, self._means, stack, files.put(text))
             console._has_own_file = self._has_own_file  # the copy selects its cluster as the original does
             yield console
 
@@ -222,7 +315,9 @@ class CliConsole:
         def log_in(session: CliSession, login: Login, hsm: str) -> None:
             self._log_in(session, login, hsm or self.host, everywhere=not hsm)
 
-        return IsolatedCli(self._client, self._cluster_id, log_in, self._clock)
+        if self.mode is CliMode.AUTO:  # in a namespace, a failure has too many other causes
+            self.hsms()
+        return IsolatedCli(self._client, self._cluster_id, log_in, self._clock, self.mode, self._means.listener)
 
     def _check_user(self, login: Login, role: Role, factor: SigningKey | None) -> None:
         """Refuse a login that would fail."""
@@ -251,7 +346,7 @@ class CliConsole:
             PinRefused: the cluster refused it, or failed in a way that does not exclude this.
         """
         joined_cluster = self._cluster_id if joining else ""
-        with self._gate(Replica(name=where, cluster_id=self._cluster_id), login, self._clock.monotonic() + SECONDS):
+        with self._gate(Replica(name=where, cluster_id=self._cluster_id), login, self._login_deadline()):
             try:
                 session.log_in(login, role, factor, joined_cluster)
                 if everywhere:
@@ -266,38 +361,34 @@ class CliConsole:
                     "check whether it is locked: " + Command("user list", cluster=SAME_CLUSTER),
                 ) from error
 
-    def _run(self, words: str) -> CliAnswer:
-        """Run a command without a login. Threads that log in at the same time share this session."""
-        with self._reader_lock:
-            return self._reader.ask(words)
+    def _record_late_refusal(self, login: Login) -> None:
+        """Raise PinRefused, and keep the password from being sent again, after a login that had seemed to succeed.
 
-    def _take_reader(self) -> CliDialog:
-        """Return the session without a login, which the next command then starts anew."""
-        conversation = self._reader
-        self._open_reader = None
-        return conversation
+        A login succeeds if the first HSM accepts it, and a password can be changed between two single commands.
+        """
+        with self._gate(Replica(name=self.host, cluster_id=self._cluster_id), login, self._login_deadline()):
+            why = "an HSM rejected the login; the password may differ between HSMs"
+            fix = "find out which password is the current one; see hsmctl help troubleshooting"
+            raise PinRefused(f"user {login.user}", why, fix)
+
+    def _login_deadline(self) -> float:
+        return self._clock.monotonic() + patience(LONG_SILENCE_SECONDS)
+
+    def _take_reader(self) -> CliChannel:
+        """Return the channel without a login, which the next command then opens anew."""
+        with self._reader_lock:
+            channel = self._reader
+            self._open_reader = None
+        return channel
 
     @property
-    def _reader(self) -> CliDialog:
-        """Return the session for commands without a login."""
+    def _reader(self) -> CliChannel:
+        """Return the channel for commands without a login."""
         if self._open_reader is None:
-            self._open_reader = self._stack.enter_context(self._conversation())
+            program = replace(self._program, cluster_option=self._cluster_option)
+            channel = CliChannel(program, self._means.choice, self._clock, self._means.listener)
+            self._open_reader = self._stack.enter_context(closing(channel))
         return self._open_reader
-
-    @contextmanager
-    def _conversation(self) -> Iterator[CliDialog]:
-        """Open an interactive session."""
-        with ExitStack() as stack:
-            terminal = self._start("interactive", *self._cluster_option)
-            stack.callback(terminal.close)
-            conversation = CliDialog(terminal, self._clock, SECONDS, self.host)
-            stack.callback(conversation.close)
-            yield conversation
-
-    def _start(self, *arguments: str) -> Terminal:
-        # The host's environment may name another file than the one that was checked.
-        words = ("env", f"CLOUDHSM_CONFIG_FILENAME={self._config}", self._cli, *arguments)
-        return self._client_host.open_terminal(words, time.monotonic() + CONNECT_SECONDS)
 
     @property
     def _configuration(self) -> ClientConfiguration:

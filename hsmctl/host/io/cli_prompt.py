@@ -15,9 +15,20 @@ from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.hints import FILE, NAME, set_client
 from hsmctl.base.text_format import printable
-from hsmctl.host.io.cli_answers import LOG_START, CliAnswer, answer, cleaned, envelopes, hsms, without_log
+from hsmctl.host.io.cli_answers import (
+    LOG_START,
+    CliAnswer,
+    CliExchange,
+    CliListener,
+    answer,
+    cleaned,
+    command_name,
+    envelopes,
+    ignore_exchange,
+    without_log,
+    without_password,
+)
 from hsmctl.host.io.terminal import Terminal
-from hsmctl.host.rules.user import HsmInfo
 
 Reply = Secret | Callable[[], str]
 """The answer to a question: a secret, or a function that makes it, such as one that signs a file."""
@@ -27,7 +38,7 @@ SIGNED_TOKEN = "signed token file path"  # noqa: S105
 PUBLIC_KEY = "public key PEM file path"
 
 _PROMPT = re.compile(r"[^\"'{}]{0,200}>[ ]?")
-"""`aws-cloudhsm > `. With several clusters it also contains user and cluster, so only the end is fixed (measured)."""
+"""`aws-cloudhsm > `. Users report that it names user and cluster if there are several, so only the end is fixed."""
 _QUESTION = re.compile(r"([^\"{}]{0,200}(?:password|file path)[^\"{}]{0,200}):[ ]?", re.IGNORECASE)
 _MISSING = re.compile(r": (?:not found|No such file or directory)\s*\Z")
 """The messages of a shell if there is no such program."""
@@ -44,8 +55,15 @@ _END_BYTES = 4096
 class CliDialog:
     """One interactive session; not shared between threads."""
 
-    def __init__(self, terminal: Terminal, clock: Clock, seconds: float, client: str = NAME) -> None:
-        """Wait for the first prompt. `seconds` is the time limit for each command.
+    def __init__(
+        self,
+        terminal: Terminal,
+        clock: Clock,
+        seconds: float,
+        client: str = NAME,
+        listener: CliListener = ignore_exchange,
+    ) -> None:
+        """Wait for the first prompt. `seconds` is the time limit for each command, and `listener` gets all output.
 
         Raises:
             Unreachable: there was no prompt in time.
@@ -55,8 +73,7 @@ class CliDialog:
         self._client = client
         self._clock = clock
         self._seconds = seconds
-        self.connected_hsms: int | None = None
-        """How many HSMs `hsms` has listed last."""
+        self._listener = listener
         self._read(_START, self._deadline())
 
     def ask(self, line: str, replies: Mapping[str, Reply] | None = None) -> CliAnswer:
@@ -67,9 +84,8 @@ class CliDialog:
             Denied: the terminal printed a secret.
             HsmctlError: the command failed.
         """
-        if not _LINE.fullmatch(line):
-            raise ValueError("a command can contain only words, paths and options")
-        what = " ".join(line.split(" --")[0].split())  # the command without its options
+        check_line(line)
+        what = command_name(line)
         deadline = self._deadline()
         self._terminal.send(line.encode() + b"\n")
         printed = self._read(what, deadline)
@@ -85,12 +101,6 @@ class CliDialog:
             printed = printed.removesuffix(_last_line(printed))
         return answer(what, printed)
 
-    def hsms(self) -> tuple[HsmInfo, ...]:
-        """The HSMs that the session is connected to."""
-        connected = hsms(self.ask("cluster hsm-info"))
-        self.connected_hsms = len(connected)
-        return connected
-
     def close(self) -> None:
         """End the session, and with it the tokens that were created in it."""
         self._terminal.send(b"quit\n")
@@ -103,20 +113,30 @@ class CliDialog:
             raise Unreachable(what, f"unknown question: {question}", "update hsmctl")
         text = reply.reveal() if isinstance(reply, Secret) else reply()
         self._terminal.send(text.encode() + b"\n")
-        printed = self._read(what, deadline)
-        if isinstance(reply, Secret) and text in printed:
+        if not isinstance(reply, Secret):
+            return self._read(what, deadline)
+        printed = self._read(what, deadline, reply)
+        if text in printed:
             raise Denied(
                 what, "the terminal printed the password", "change that password, because others may have read it"
             )
         return printed
 
-    def _read(self, what: str, deadline: float) -> str:
-        """Read until the prompt or a question.
+    def _read(self, what: str, deadline: float, *passwords: Secret) -> str:
+        """Read until the prompt or a question, and give the listener the output without the `passwords`.
 
         Raises:
             Unreachable: the program ended, or there was no output in time.
         """
         printed = bytearray()
+        began = self._clock.monotonic()
+        try:
+            return self._read_into(printed, what, deadline)
+        finally:
+            text = without_password(printed.decode("utf-8", "replace"), *passwords)
+            self._listener(CliExchange(what, text, self._clock.monotonic() - began))
+
+    def _read_into(self, printed: bytearray, what: str, deadline: float) -> str:
         while part := self._terminal.receive(deadline):
             printed += part
             if len(printed) > _MOST_BYTES:
@@ -128,15 +148,7 @@ class CliDialog:
                 if _ends_with_prompt(text) or _question(text):
                     return text
         text = cleaned(printed.decode("utf-8", "replace"))
-        if _MISSING.search(without_log(text)):
-            raise Conflict(
-                "no cloudhsm-cli on this host",
-                text.strip(),
-                "install it, or give its actual path: " + set_client(self._client, cli=FILE),
-            )
-        if _FORBIDDEN.search(without_log(text)):
-            fix = "check its file mode, and that its file system is not mounted with noexec"
-            raise Conflict("cloudhsm-cli cannot be run on this host", text.strip(), fix)
+        check_program_ran(text, self._client)
         if "Error:" in without_log(text):
             answer(what, text)  # raises the error that the program printed
         if what == _START and text.strip():
@@ -153,6 +165,23 @@ class CliDialog:
 
     def _deadline(self) -> float:
         return self._clock.monotonic() + self._seconds
+
+
+def check_line(line: str) -> None:
+    """Raise ValueError if a line could be more than one command."""
+    if not _LINE.fullmatch(line):
+        raise ValueError("a command can contain only words, paths and options")
+
+
+def check_program_ran(printed: str, client: str) -> None:
+    """Raise Conflict if the output is that of a shell which could not start cloudhsm-cli on this client host."""
+    text = without_log(cleaned(printed))
+    if _MISSING.search(text):
+        fix = "install it, or give its actual path: " + set_client(client, cli=FILE)
+        raise Conflict("no cloudhsm-cli on this host", text.strip(), fix)
+    if _FORBIDDEN.search(text):
+        fix = "check its file mode, and that its file system is not mounted with noexec"
+        raise Conflict("cloudhsm-cli cannot be run on this host", text.strip(), fix)
 
 
 def _last_lines(printed: bytearray) -> str:

@@ -1,4 +1,4 @@
-"""The commands of a logged-in user, in one interactive session of cloudhsm-cli (user guide, cloudhsm_cli-reference).
+"""The commands of a logged-in user of cloudhsm-cli (user guide, cloudhsm_cli-reference).
 
 Files that the commands read and write are in a temporary folder on the client host, readable only by this user.
 """
@@ -11,17 +11,19 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from hsmctl.base.clock import SystemClock
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, TimedOut, UsageError
-from hsmctl.base.progress import PROGRESS, reported_if_slow
+from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, TimedOut, Unreachable, UsageError
+from hsmctl.base.progress import reported_if_slow, tallied
 from hsmctl.base.secret import Secret
-from hsmctl.base.text_format import counted_of
 from hsmctl.host.approval import Approval, SigningKey
 from hsmctl.host.io import cli_answers as read
 from hsmctl.host.io.cli_answers import CliAnswer
-from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, CliDialog, Reply
+from hsmctl.host.io.cli_channel import CliChannel
+from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, Reply
 from hsmctl.host.io.host_files import HostFiles
-from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM
+from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM, known
+from hsmctl.host.rules.cli_session_commands import login_line
 from hsmctl.host.rules.cli_word import cli_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import OFF, QuorumToken, QuorumTopic, token_digest
@@ -30,8 +32,9 @@ from hsmctl.host.rules.user import HsmInfo, Role
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key_availability import NEEDED_HSMS, one_hsm_fix, waiting_for, with_likely_cause
 
-_PAGE = 1000
-"""Keys on one page. The maximum of cloudhsm-cli is not documented (UNCONFIRMED; others use 1000)."""
+_PAGE_OPTIONS = (" --max-items 1000", " --max-items 100", "")
+"""The sizes of a page of keys, in the order in which they are tried. AWS documents only the default, which is 10."""
+_ABOUT_PAGES = re.compile(r"max.?items|page", re.IGNORECASE)
 
 _OPTION = re.compile(r"--[a-z-]+")
 
@@ -39,36 +42,37 @@ _OPTION = re.compile(r"--[a-z-]+")
 class CliSession:
     """A logged-in session."""
 
-    def __init__(
-        self, conversation: CliDialog, files: HostFiles, user: str, *, checks_availability: bool = False
-    ) -> None:
+    def __init__(self, channel: CliChannel, files: HostFiles, user: str, *, checks_availability: bool = False) -> None:
         """`checks_availability` is whether the key availability check applies to this user."""
-        self._conversation = conversation
+        self._channel = channel
+        self._page_options = _PAGE_OPTIONS
         self._files = files
         self._user = user
         self._checks_availability = checks_availability
 
     def hsms(self) -> tuple[HsmInfo, ...]:
         """The HSMs that this session is connected to."""
-        return self._conversation.hsms()
+        return self._channel.hsms()
+
+    def ask(self, line: str) -> CliAnswer:
+        """Run a command as it would be typed, and return its data. It must not ask questions."""
+        return self._channel.ask(line)
 
     def log_in(self, login: Login, role: Role, factor: SigningKey | None, cluster_id: str = "") -> None:
         """Log in with the password, and with the MFA key if there is one; by default to the session's cluster."""
-        words = f"login --username {login.user} --role {role}"
-        replies = {PASSWORD: login.password}
-        if cluster_id:
-            words += f" --cluster-id {cli_word(cluster_id)}"
         if factor is None:
-            self._conversation.ask(words, replies)
+            self._channel.log_in(login, role, cluster_id)
             return
         token = self._files.fresh()
-        mfa_replies: dict[str, Reply] = {**replies, SIGNED_TOKEN: lambda: self._sign_file(token, factor)}
-        self._conversation.ask(f"{words} mfa-token-sign --token {token}", mfa_replies)
+        replies: dict[str, Reply] = {PASSWORD: login.password, SIGNED_TOKEN: lambda: self._sign_file(token, factor)}
+        self._channel.ask(f"{login_line(login.user, role, cluster_id)} mfa-token-sign --token {token}", replies)
 
     def check_logged_in(self) -> None:
         """Check that every HSM has accepted the login; a login can succeed although one of them has refused it."""
+        if not self._channel.is_interactive:  # the login of single commands is tested with `key list`
+            return
         try:
-            self._conversation.ask("key list --max-items 1")
+            self._channel.ask("key list --max-items 1")
         except HsmctlError as error:
             if "must be logged in" in error.why:
                 raise Denied(
@@ -78,16 +82,16 @@ class CliSession:
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Create the user on every connected HSM that lacks it."""
         words = f"user create --username {name} --role {role}{self._approval_option(approval)}"
-        self._conversation.ask(words, {PASSWORD: password})
+        self._channel.ask(words, {PASSWORD: password})
 
     def delete_user(self, name: str, role: str, approval: Approval | None = None) -> None:
         """Delete the user on every connected HSM."""
-        self._conversation.ask(f"user delete --username {name} --role {role}{self._approval_option(approval)}")
+        self._channel.ask(f"user delete --username {name} --role {role}{self._approval_option(approval)}")
 
     def change_password(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Set the password. This unlocks the user and ends the quorum registration of a user with MFA."""
         words = f"user change-password --username {name} --role {role}{self._approval_option(approval)}"
-        self._conversation.ask(words, {PASSWORD: password})
+        self._channel.ask(words, {PASSWORD: password})
 
     def register_mfa(
         self, name: str, role: Role, password: Secret, factor: SigningKey, approval: Approval | None = None
@@ -96,7 +100,7 @@ class CliSession:
         token = self._files.fresh()
         key = self._files.put(factor.public_key)
         words = f"user change-mfa token-sign --username {name} --role {role} --token {token}"
-        self._conversation.ask(
+        self._channel.ask(
             words + self._approval_option(approval),
             {PASSWORD: password, SIGNED_TOKEN: lambda: self._sign_file(token, factor), PUBLIC_KEY: lambda: key},
         )
@@ -104,15 +108,13 @@ class CliSession:
     def deregister_mfa(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
         """Disable MFA. The password is set at the same time, and a quorum registration ends."""
         words = f"user change-mfa token-sign --username {name} --role {role} --deregister"
-        self._conversation.ask(words + self._approval_option(approval), {PASSWORD: password})
+        self._channel.ask(words + self._approval_option(approval), {PASSWORD: password})
 
     def register_approver(self, factor: SigningKey) -> None:
         """Register the logged-in user as an approver with this key."""
         signed_token = self._sign_file(self._generate_token("registration"), factor)
         key = self._files.put(factor.public_key)
-        self._conversation.ask(
-            f"user change-quorum token-sign register --public-key {key} --signed-token {signed_token}"
-        )
+        self._channel.ask(f"user change-quorum token-sign register --public-key {key} --signed-token {signed_token}")
 
     def new_token(self, service: str, reference: str = "") -> Approval:
         """Create a token to be signed, for a key with its reference. It is valid once, in this session."""
@@ -121,22 +123,22 @@ class CliSession:
     def set_quorum_value(self, service: QuorumTopic, value: int, approval: Approval | None = None) -> None:
         """Set the number of approvals that a service needs; 0 and 1 switch its quorum off."""
         words = f"quorum token-sign set-quorum-value --service {service} --value {max(value, OFF)}"
-        self._conversation.ask(words + self._approval_option(approval))
+        self._channel.ask(words + self._approval_option(approval))
 
     def tokens(self) -> Sequence[QuorumToken] | None:
         """The open tokens; None if the cluster does not list them."""
-        return read.open_tokens(self._conversation.ask)
+        return read.open_tokens(self._channel.ask)
 
     def delete_tokens(self, *, everybody: bool) -> None:
         """Delete the user's own tokens, or the tokens of all users."""
         scope = "all" if everybody else "user"
-        self._conversation.ask(f"quorum token-sign delete --scope {scope}")
+        self._channel.ask(f"quorum token-sign delete --scope {scope}")
 
     def register_anchor(self, certificate: str, approval: Approval | None = None) -> None:
         """Register a trust anchor. The error "already installed" means that the HSMs without the anchor have it now."""
         path = self._files.put(certificate)
         try:
-            self._conversation.ask(f"cluster mtls register-trust-anchor --path {path}{self._approval_option(approval)}")
+            self._channel.ask(f"cluster mtls register-trust-anchor --path {path}{self._approval_option(approval)}")
         except Conflict as error:
             if ALREADY_IN_HSM not in error.why:
                 raise
@@ -144,15 +146,15 @@ class CliSession:
     def deregister_anchor(self, reference: str, approval: Approval | None = None) -> None:
         """Remove a trust anchor."""
         words = f"cluster mtls deregister-trust-anchor --certificate-reference {reference}"
-        self._conversation.ask(words + self._approval_option(approval))
+        self._channel.ask(words + self._approval_option(approval))
 
     def enforcement(self) -> str:
         """The enforcement level: none or cluster."""
-        return read.enforcement(self._conversation.ask("cluster mtls get-enforcement"))
+        return read.enforcement(self._channel.ask("cluster mtls get-enforcement"))
 
     def set_enforcement(self, level: MtlsEnforcement, approval: Approval | None = None) -> None:
         """Set whether every connection needs a client certificate."""
-        self._conversation.ask(f"cluster mtls set-enforcement --level {level}{self._approval_option(approval)}")
+        self._channel.ask(f"cluster mtls set-enforcement --level {level}{self._approval_option(approval)}")
 
     def keys(
         self, only: Mapping[str, str] | None = None, *, verbose: bool = True
@@ -162,12 +164,13 @@ class CliSession:
         `only` filters by attributes, with cloudhsm-cli's names (`label`, `class`, `id` as `0x…`, `key-reference`).
         Without `verbose` a key has only its reference and label.
         """
-        words = _key_list_command(only or {}, verbose=verbose)
         pages = read.KeyPages()
-        token = pages.take(self._ask_about_keys(words))
-        while token is not None:
-            PROGRESS.debug("listed %s", counted_of(len(pages.entries), pages.total, "key"))
-            token = pages.take(self._conversation.ask(f"{words} --starting-token {token}"))
+        with tallied("key", SystemClock()) as tally:
+            line, answer = self._first_page(only or {}, verbose=verbose)
+            while (token := pages.take(answer)) is not None:
+                new_entries = list(pages.entries.values())[len(tally.items) :]
+                tally.add(map(read.reported_key, new_entries), pages.total)
+                answer = self._channel.ask(f"{line} --starting-token {token}")
         return tuple(map(read.reported_key, pages.entries.values())), pages.total
 
     def reference_pem(self, reference: str, encoding: str = "reference-pem") -> str:
@@ -208,13 +211,38 @@ class CliSession:
 
     def replicate_user(self, name: str, source: str, clone: str) -> None:
         """Copy a crypto user with its password to a clone. An admin must be logged in to both clusters."""
-        self._conversation.ask(
+        self._channel.ask(
             f"user replicate --username {cli_word(name)} --role crypto-user {_cluster_options(source, clone)}"
         )
 
     def replicate_key(self, reference: str, source: str, clone: str) -> None:
         """Copy a key to a clone. Its owner or an admin must be logged in to both clusters."""
-        self._conversation.ask(f"key replicate {_key_option(reference)} {_cluster_options(source, clone)}")
+        self._channel.ask(f"key replicate {_key_option(reference)} {_cluster_options(source, clone)}")
+
+    def check_two_hsms(self, what: str) -> None:
+        """Refuse at once what the key availability check would refuse late; `what` names the command.
+
+        Raises:
+            Conflict: the check applies, and the session has one HSM.
+        """
+        if self._checks_availability and (self._channel.connected_hsms or len(self.hsms())) < NEEDED_HSMS:
+            why = "cloudhsm-cli is connected to one HSM, and its key availability check needs two HSMs"
+            raise Conflict(what, why, one_hsm_fix("cli"))
+
+    def _first_page(self, only: Mapping[str, str], *, verbose: bool) -> tuple[str, CliAnswer]:
+        """Return the `key list` command with the largest page that is accepted, and its answer."""
+        page_options = self._page_options
+        while True:
+            line = _key_list_command(only, page_options[0], verbose=verbose)
+            try:
+                answer = self._ask_about_keys(line)
+            except HsmctlError as error:
+                page_options = page_options[1:]
+                if not page_options or not _may_refuse_page_size(error):
+                    raise
+            else:
+                self._page_options = page_options
+                return line, answer
 
     def _ask_about_keys(self, line: str) -> CliAnswer:
         """Run a command that the key availability check may hold up; refuse at once what it would refuse late.
@@ -223,14 +251,12 @@ class CliSession:
             Conflict: the session has one HSM.
         """
         if not self._checks_availability:
-            return self._conversation.ask(line)
+            return self._channel.ask(line)
         what = line.partition(" --")[0]
-        if (self._conversation.connected_hsms or len(self.hsms())) < NEEDED_HSMS:
-            why = "cloudhsm-cli is connected to one HSM, and its key availability check needs two HSMs"
-            raise Conflict(what, why, one_hsm_fix("cli"))
+        self.check_two_hsms(what)
         try:
             with reported_if_slow(waiting_for(f"cloudhsm-cli {what}")):
-                return self._conversation.ask(line)
+                return self._channel.ask(line)
         except TimedOut as error:
             raise with_likely_cause(error) from error
 
@@ -240,7 +266,7 @@ class CliSession:
         words = f"quorum token-sign generate --service {service} --token {path}"
         if reference:
             words += f" {_key_option(reference)}"
-        return read.token_path(self._conversation.ask(words))
+        return read.token_path(self._channel.ask(words))
 
     def _approval_option(self, approval: Approval | None) -> str:
         """The option that passes an approval."""
@@ -254,15 +280,23 @@ class CliSession:
         return path
 
 
-def _key_list_command(only: Mapping[str, str], *, verbose: bool) -> str:
-    words = ["key list"]
+def _key_list_command(only: Mapping[str, str], page_option: str, *, verbose: bool) -> str:
+    line = "key list"
     if verbose:
-        words.append("--verbose")
-    words.append(f"--max-items {_PAGE}")
+        line += " --verbose"
+    line += page_option
     if only:
-        words.append("--filter")
-        words += [f"{_filter_name(name)}={cli_word(value)}" for name, value in only.items()]
-    return " ".join(words)
+        line += " --filter " + " ".join(f"{_filter_name(name)}={cli_word(value)}" for name, value in only.items())
+    return line
+
+
+def _may_refuse_page_size(error: HsmctlError) -> bool:
+    """Return whether a smaller page may help. The wording is unknown, so that is any message without another cause."""
+    if known(error.why) or "logged in" in error.why:
+        return False
+    if isinstance(error, Unreachable):
+        return _ABOUT_PAGES.search(error.why) is not None
+    return isinstance(error, DeviceError | UsageError)
 
 
 def _filter_name(name: str) -> str:

@@ -25,6 +25,11 @@ def read_version(terminal: Terminal, deadline: float, client: str = NAME) -> str
     printed = b""
     while len(printed) < _MOST_BYTES and (part := terminal.receive(deadline)):
         printed += part
+    return parse_version(printed, client)
+
+
+def parse_version(printed: bytes, client: str) -> str:
+    """Return the release in the output of the program on a client host; raises Conflict if there is none."""
     text = cleaned(printed.decode("utf-8", "replace"))
     if versions := _VERSION.findall(text):
         return str(versions[-1])

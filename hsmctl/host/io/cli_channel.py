@@ -1,0 +1,270 @@
+"""Sends commands to cloudhsm-cli: in its interactive mode if that comes up, and else as single commands.
+
+The interactive mode has come up once it has answered a command. That is always one without a login, so the mode is
+known before any password is sent.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol
+
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.settings.entries import CliMode
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, patience
+from hsmctl.host.client_host import CommandResult
+from hsmctl.host.io import cli_answers as read
+from hsmctl.host.io.cli_answers import CliAnswer, CliListener
+from hsmctl.host.io.cli_modes import ModeChoice
+from hsmctl.host.io.cli_prompt import PASSWORD, CliDialog, Reply, check_line
+from hsmctl.host.io.cli_single import SingleCommands
+from hsmctl.host.io.terminal import Terminal
+from hsmctl.host.rules.cli_messages import known
+from hsmctl.host.rules.cli_session_commands import login_line, needs_session, no_session
+from hsmctl.host.rules.user import HsmInfo, Role
+from hsmctl.token.login import Login
+
+_HSM_INFO = "cluster hsm-info"
+HEAD_START_SECONDS = 10.0
+"""How long the interactive mode may take for its first answer before a single command is timed for comparison."""
+MARGIN_SECONDS = 2.0
+_CURSOR_QUERY = b"\x1b[6n"
+"""Asks the terminal for the position of the cursor (ECMA-48, DSR). hsmctl's terminals answer no queries."""
+
+_logger = logging.getLogger(__name__)
+
+
+class CliProgram(Protocol):
+    """cloudhsm-cli on one host, with one configuration."""
+
+    @property
+    def client(self) -> str:
+        """Return the name of the host in the context."""
+        ...
+
+    @property
+    def cluster_option(self) -> tuple[str, ...]:
+        """Return the words that select the cluster; empty if the configuration has only one."""
+        ...
+
+    def start_interactive(self) -> Terminal:
+        """Start the interactive mode in a terminal."""
+        ...
+
+    def run_single(self, stdin: bytes, deadline: float) -> CommandResult:
+        """Run the program behind `LAUNCHER` with this input."""
+        ...
+
+
+class CliChannel:
+    """The commands of one login, or of none; not shared between threads. Nothing runs before the first command."""
+
+    def __init__(
+        self, program: CliProgram, choice: ModeChoice, clock: Clock, listener: CliListener = read.ignore_exchange
+    ) -> None:
+        """`listener` gets everything that the program prints, without passwords."""
+        self._program = program
+        self._choice = choice
+        self._clock = clock
+        self._listener = listener
+        self._single = SingleCommands(program.run_single, program.cluster_option, clock, program.client, listener)
+        self._dialog: CliDialog | None = None
+        self._is_closed = False
+        self.connected_hsms: int | None = None
+        """How many HSMs `hsms` has listed last."""
+
+    @property
+    def is_interactive(self) -> bool:
+        """Return whether an interactive session is open."""
+        return self._dialog is not None
+
+    @property
+    def refusal(self) -> Denied | None:
+        """Return the error of a single command whose login was refused, although an earlier one was accepted."""
+        return self._single.refusal
+
+    def start(self) -> None:
+        """Start the interactive mode if the host is known to have one, so that a failure is not taken for a login's."""
+        if self._is_closed:  # by another thread, which has stopped waiting
+            raise Unreachable(f"cloudhsm-cli on {self._program.client}", "its session was closed", "try again")
+        if self._dialog is None and self._choice.mode is CliMode.INTERACTIVE:
+            self._dialog = self._open_dialog(self._program.start_interactive())
+
+    def ask(self, line: str, replies: Mapping[str, Reply] | None = None) -> CliAnswer:
+        """Run a command and return its answer. `replies` has the answers to its questions, by a part of the question.
+
+        Raises:
+            NoSession: the command needs the interactive mode, and the host has none.
+            Unreachable: no answer, so the command may have been run or not.
+            HsmctlError: the command failed.
+        """
+        check_line(line)
+        if replies or needs_session(line):
+            self.require_session([line])
+        self.start()
+        if self._dialog:
+            return self._dialog.ask(line, replies)
+        if self._choice.mode is CliMode.AUTO:
+            return self._try_both_modes(line)
+        return self._single.ask(line, self._deadline())
+
+    def hsms(self) -> tuple[HsmInfo, ...]:
+        """Return the HSMs that the program is connected to."""
+        if self._dialog is None and self._single.logins:
+            connected = read.hsms(self._single.ask_without_login(_HSM_INFO, self._deadline()))
+        else:
+            connected = read.hsms(self.ask(_HSM_INFO))
+        self.connected_hsms = len(connected)
+        return connected
+
+    def log_in(self, login: Login, role: Role, cluster_id: str = "") -> None:
+        """Log in with a password; `cluster_id` names a second cluster. A command without a login must come first."""
+        self.start()
+        if self._dialog:
+            self._dialog.ask(login_line(login.user, role, cluster_id), {PASSWORD: login.password})
+        else:
+            self._single.log_in(login, role, cluster_id, self._deadline())
+
+    def has_session(self) -> bool:
+        """Open an interactive session with the logins so far, and return whether that is possible.
+
+        What an earlier process has remembered is tested again, because one failed start must not block changes.
+        """
+        self.start()
+        is_open_question = self._choice.mode is CliMode.AUTO or self._choice.is_remembered
+        if self._dialog is None and is_open_question:
+            self._try_both_modes(_HSM_INFO)
+        self.start()
+        while self._dialog and self._single.logins:
+            cluster_id = next(iter(self._single.logins))
+            login, role = self._single.logins.pop(cluster_id)
+            self.log_in(login, role, cluster_id)
+        return self._dialog is not None
+
+    def require_session(self, lines: Sequence[str]) -> None:
+        """Open an interactive session as `has_session` does, for the commands in `lines`.
+
+        Raises:
+            NoSession: there is none. The hint has the commands to type.
+        """
+        if self.has_session():
+            return
+        logins = [login_line(login.user, role, cluster) for cluster, (login, role) in self._single.logins.items()]
+        program = self._program
+        raise no_session(program.client, program.cluster_option, [*logins, *lines], is_setting=self._choice.is_fixed)
+
+    def close(self) -> None:
+        """End the session, and with it the tokens that were created in it. It can be called again."""
+        self._is_closed = True
+        if self._dialog:
+            self._dialog.close()
+
+    def _try_both_modes(self, line: str) -> CliAnswer:
+        """Run a command without a login in the interactive mode or else alone, and keep the mode that answers."""
+        deadline = self._deadline()
+        comparison = _Comparison(lambda: self._single.ask_without_login(line, deadline))
+        try:
+            answer = self._ask_new_dialog(line, comparison)
+        except (Conflict, Denied):
+            raise
+        except HsmctlError as error:
+            if known(str(error)) or time.monotonic() >= deadline:  # the mode is not the cause
+                raise
+            answer = comparison.answer()
+            _logger.info("using single commands of cloudhsm-cli on %s, after: %s", self._program.client, error)
+            self._choice.learn(CliMode.SINGLE)
+            return answer
+        self._choice.learn(CliMode.INTERACTIVE)
+        return answer
+
+    def _ask_new_dialog(self, line: str, comparison: _Comparison) -> CliAnswer:
+        """Start the interactive mode, and keep it if it answers about as fast as a single command."""
+        terminal = _ComparedTerminal(self._program.start_interactive(), comparison)
+        dialog = self._open_dialog(terminal)
+        try:
+            answer = dialog.ask(line)
+        except BaseException:
+            dialog.close()
+            raise
+        terminal.has_answered = True
+        self._dialog = dialog
+        return answer
+
+    def _open_dialog(self, terminal: Terminal) -> CliDialog:
+        try:
+            seconds = patience(LONG_SILENCE_SECONDS)
+            return CliDialog(terminal, self._clock, seconds, self._program.client, self._listener)
+        except BaseException:
+            terminal.close()
+            raise
+
+    def _deadline(self) -> float:
+        return self._clock.monotonic() + patience(LONG_SILENCE_SECONDS)
+
+
+class _Comparison:
+    """A single command that runs at most once."""
+
+    def __init__(self, ask: Callable[[], CliAnswer]) -> None:
+        self._ask = ask
+        self._outcome: CliAnswer | HsmctlError | None = None
+
+    def outcome(self) -> CliAnswer | HsmctlError:
+        """Return the answer or the error."""
+        if self._outcome is None:
+            try:
+                self._outcome = self._ask()
+            except HsmctlError as error:
+                self._outcome = error
+        return self._outcome
+
+    def answer(self) -> CliAnswer:
+        """Return the answer, or raise the error."""
+        outcome = self.outcome()
+        if isinstance(outcome, HsmctlError):
+            raise outcome
+        return outcome
+
+
+class _ComparedTerminal:
+    """A terminal that tells a slow program from one that will never answer, without a fixed time limit.
+
+    After the head start, or at once if the program waits for the terminal, the same command is run alone. That shows
+    how long this host needs. The interactive mode, which began earlier, then gets that time once more.
+    """
+
+    def __init__(self, terminal: Terminal, comparison: _Comparison) -> None:
+        self.send = terminal.send
+        self.close = terminal.close
+        self.has_answered = False
+        self._terminal = terminal
+        self._comparison = comparison
+        self._is_compared = False
+        self._due = time.monotonic() + HEAD_START_SECONDS
+
+    def receive(self, deadline: float) -> bytes:
+        """Receive output; empty if the program has ended."""
+        if self.has_answered:
+            return self._terminal.receive(deadline)
+        if self._is_compared:
+            return self._terminal.receive(min(deadline, self._due))
+        try:
+            part = self._terminal.receive(min(deadline, self._due))
+        except Unreachable:
+            if time.monotonic() >= deadline:
+                raise
+            self._compare()
+            return self.receive(deadline)
+        if _CURSOR_QUERY in part:
+            self._due = time.monotonic()
+        return part
+
+    def _compare(self) -> None:
+        began = time.monotonic()
+        self._comparison.outcome()
+        ended = time.monotonic()
+        self._due = ended + (ended - began) + MARGIN_SECONDS
+        self._is_compared = True

@@ -1,0 +1,68 @@
+"""Which mode of cloudhsm-cli works on a client host: what its setting says, or what hsmctl has found out.
+
+A host whose interactive mode did not come up has a file in the state folder, so that later commands do not wait for it
+again. The files are a cache: one that is missing, damaged, old or cannot be written costs only that wait.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+from contextlib import suppress
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from hsmctl.base.clock import Clock
+from hsmctl.base.private_files import write_private
+from hsmctl.base.settings.entries import ClientEntry, CliMode
+
+_FOLDER = "cli-modes"
+_REMEMBERED_FOR = timedelta(days=7)
+"""After this time the interactive mode is tried again, because the program may have been updated."""
+
+_logger = logging.getLogger(__name__)
+
+
+class ModeChoice:
+    """The mode of one host, shared by all its consoles in a process."""
+
+    def __init__(self, mode: CliMode, clock: Clock, path: Path | None = None) -> None:
+        """Start with a fixed mode, or with AUTO and the `path` of the file that remembers the host."""
+        self._clock = clock
+        self._path = path
+        self.is_fixed = mode is not CliMode.AUTO
+        self.mode = mode
+        """AUTO as long as it is not known."""
+        self.is_remembered = not self.is_fixed and self._has_recent_file()
+        """Whether the mode is that of an earlier process, and was not tested by this one."""
+        if self.is_remembered:
+            self.mode = CliMode.SINGLE
+
+    @classmethod
+    def of_client(cls, entry: ClientEntry, clock: Clock, state_folder: Path | None) -> ModeChoice:
+        """Return the choice for a client. Contexts that name one host and program share what is remembered."""
+        if state_folder is None:
+            return cls(entry.cli_mode, clock)
+        program = repr((entry.host, entry.user, entry.port, entry.exec, entry.cli))
+        return cls(entry.cli_mode, clock, state_folder / _FOLDER / hashlib.sha256(program.encode()).hexdigest()[:16])
+
+    def learn(self, mode: CliMode) -> None:
+        """Keep the mode that has just answered."""
+        self.mode = mode
+        self.is_remembered = False
+        if self._path is None:
+            return
+        try:
+            if mode is CliMode.SINGLE:
+                write_private(self._path, self._clock.now().isoformat().encode())
+            else:
+                self._path.unlink(missing_ok=True)
+        except OSError as error:
+            _logger.info("the mode of cloudhsm-cli was not saved: %s", error)
+
+    def _has_recent_file(self) -> bool:
+        if self._path is None:
+            return False
+        with suppress(OSError, ValueError, TypeError):
+            return abs(self._clock.now() - datetime.fromisoformat(self._path.read_text())) < _REMEMBERED_FOR
+        return False

@@ -1,0 +1,150 @@
+"""Single commands of cloudhsm-cli: each starts the program, connects and logs in anew (user guide, cloudhsm_cli-modes).
+
+The program takes the PIN from its environment. A constant shell script reads it from standard input, so it is in no
+command line and in no file.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+from hsmctl.base.clock import Clock
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
+from hsmctl.host.client_host import CommandResult
+from hsmctl.host.io.cli_answers import CliAnswer, CliExchange, CliListener, answer, command_name, without_password
+from hsmctl.host.io.cli_prompt import check_program_ran
+from hsmctl.host.rules.user import Role
+from hsmctl.token.login import Login
+from hsmctl.token.rules.key_availability import KeyUnavailable
+
+_SCRIPT = """set +xv; unset CLOUDHSM_ROLE CLOUDHSM_PIN DESTINATION_CLOUDHSM_ROLE DESTINATION_CLOUDHSM_PIN
+while IFS= read -r variable && [ -n "$variable" ]; do export "$variable"; done
+while IFS= read -r word; do set -- "$@" "$word"; done
+exec "$@"
+"""
+LAUNCHER = ("sh", "-c", _SCRIPT, "sh")
+"""Runs the program that follows it. The input has a line for each variable, an empty line, and one for each word."""
+
+_LOGIN_TEST = "key list --filter attr.label=hsmctl-login-test"
+"""Admins and crypto users may run it, and it is meant to match no key."""
+_NO_MATCH = "Key selection criteria matched"
+_REFUSED_LOGIN = re.compile(
+    r"login failed|failed to log ?in|you must be logged in|authentication (?:failed|credentials)"
+    r"|(?:incorrect|invalid|wrong) (?:credentials|password)",
+    re.IGNORECASE,
+)
+"""AWS does not document the message for a wrong password."""
+_DESTINATION_OPTION = "--destination-cluster-id"
+
+
+class SingleCommands:
+    """Runs commands one by one, as the user who has logged in; not shared between threads."""
+
+    def __init__(
+        self,
+        run: Callable[[bytes, float], CommandResult],
+        cluster_option: tuple[str, ...],
+        clock: Clock,
+        client: str,
+        listener: CliListener,
+    ) -> None:
+        """Prepare the commands.
+
+        Args:
+            run: runs cloudhsm-cli behind `LAUNCHER`, with an input and before a deadline.
+            cluster_option: the words that select the cluster; empty if the host knows only one.
+            clock: measures the time of each command.
+            client: the name of the host, for hints.
+            listener: gets what each command has printed.
+        """
+        self._run = run
+        self._cluster_option = cluster_option
+        self._clock = clock
+        self._client = client
+        self._listener = listener
+        self.logins: dict[str, tuple[Login, Role]] = {}
+        """The accepted logins: the own cluster's under the empty text, and a joined cluster's under its id."""
+        self.refusal: Denied | None = None
+        """Set if an accepted PIN was refused later, because the password has changed. No command is run after that."""
+
+    def log_in(self, login: Login, role: Role, cluster_id: str, deadline: float) -> None:
+        """Test a password with a command that only reads, and keep it for the later commands.
+
+        `cluster_id` names the destination of a replication; it is empty for the own cluster.
+
+        Raises:
+            UsageError: the password cannot be passed on.
+            HsmctlError: the login failed.
+        """
+        if re.search(r"[\n\0]", login.user + login.password.reveal()):
+            raise UsageError(f"the password of {login.user}", "it has a line break or a NUL byte", "correct it")
+        cluster_option = ("--cluster-id", cluster_id) if cluster_id else self._cluster_option
+        try:
+            with suppress(KeyUnavailable):  # this check comes after the login
+                self._ask(_LOGIN_TEST, cluster_option, {"": (login, role)}, deadline)
+        except Conflict as error:
+            if _NO_MATCH not in error.why:
+                raise
+        self.logins[cluster_id] = (login, role)
+
+    def ask(self, line: str, deadline: float) -> CliAnswer:
+        """Run a command, written as at the prompt, and return its answer.
+
+        Raises:
+            Unreachable: no answer, so the command may have been run or not.
+            HsmctlError: the command failed.
+        """
+        if not self.logins:
+            return self.ask_without_login(line, deadline)
+        if self.refusal:
+            raise self.refusal
+        logins = {"": self.logins[""]}
+        cluster_option = self._cluster_option
+        for cluster_id, credentials in self.logins.items():
+            if cluster_id and f"{_DESTINATION_OPTION} {cluster_id}" in line:
+                logins["DESTINATION_"] = credentials
+                cluster_option = ()
+        try:
+            return self._ask(line, cluster_option, logins, deadline)
+        except _RefusedLogin as refusal:
+            self.refusal = refusal
+            raise
+
+    def ask_without_login(self, line: str, deadline: float) -> CliAnswer:
+        """Run a command that needs no login; raises as `ask` does."""
+        return self._ask(line, self._cluster_option, {}, deadline)
+
+    def _ask(
+        self, line: str, cluster_option: tuple[str, ...], logins: Mapping[str, tuple[Login, Role]], deadline: float
+    ) -> CliAnswer:
+        """Run a command; `logins` has the credentials by the prefix of their variables."""
+        what = command_name(line)
+        variables = []
+        for prefix, (login, role) in logins.items():
+            variables.append(f"{prefix}CLOUDHSM_ROLE={role}")
+            variables.append(f"{prefix}CLOUDHSM_PIN={login.user}:{login.password.reveal()}")
+        input_lines = (*variables, "", *shlex.split(line), *cluster_option)
+        began = self._clock.monotonic()
+        result = self._run("".join(f"{text}\n" for text in input_lines).encode(), deadline)
+        stdout = result.stdout.decode(errors="replace")
+        stderr = result.stderr.decode(errors="replace")
+        passwords = [login.password for login, _ in logins.values()]
+        shown_stdout = without_password(stdout, *passwords)
+        shown_stderr = without_password(stderr, *passwords)
+        self._listener(CliExchange(what, shown_stdout + shown_stderr, self._clock.monotonic() - began))
+        with suppress(HsmctlError):  # a label may contain the password, so only an error is read without it
+            return answer(what, stdout, stderr)
+        check_program_ran(shown_stdout + shown_stderr, self._client)
+        try:
+            return answer(what, shown_stdout, shown_stderr)
+        except HsmctlError as error:
+            if logins and _REFUSED_LOGIN.search(error.why):
+                raise _RefusedLogin(what, error.why, error.hint) from error
+            raise
+
+
+class _RefusedLogin(Denied):
+    """A command failed, because its login did."""

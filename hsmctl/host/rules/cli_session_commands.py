@@ -1,0 +1,75 @@
+"""The commands of cloudhsm-cli that need its interactive mode, and what to say on a host that has none.
+
+A quorum token ends with its session (user guide, quorum-auth-chsm-cli-admin), and MFA is a dialogue. A single command
+takes a new password only in its command line, where every user of the host can read it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from hsmctl.base.errors import Conflict
+from hsmctl.base.settings.hints import config_unset
+from hsmctl.host.rules.cli_word import cli_word
+
+_QUOTED = re.compile(r'"[^"]*"')
+_TOKEN_OPTION = re.compile(r" --(?:token|signed-token|approval) ")
+_FILE_NAMES = {
+    "--token": "TOKEN_FILE",
+    "--signed-token": "TOKEN_FILE",
+    "--approval": "TOKEN_FILE",
+    "--public-key": "PUBLIC_KEY_FILE",
+    "--path": "FILE",
+    "--data-path": "FILE",
+}
+"""What stands for hsmctl's temporary files in a command that the operator types."""
+_FILE_OPTION = re.compile(rf"(?<= )({'|'.join(_FILE_NAMES)}) \S+")
+
+
+class NoSession(Conflict):
+    """A command needs the interactive mode of cloudhsm-cli, and the host has none. Nothing was sent."""
+
+
+def login_line(user: str, role: str, cluster_id: str = "") -> str:
+    """Return the command that logs in; `cluster_id` names another cluster than the session's."""
+    line = f"login --username {user} --role {role}"
+    if cluster_id:
+        line += f" --cluster-id {cli_word(cluster_id)}"
+    return line
+
+
+def needs_session(line: str) -> bool:
+    """Return whether a command creates or uses a token."""
+    return _TOKEN_OPTION.search(_QUOTED.sub("", line)) is not None
+
+
+def no_session(client: str, cluster_option: Sequence[str], lines: Sequence[str], *, is_setting: bool) -> NoSession:
+    """Return the error for commands that cannot be run on a client host, with what to type there instead.
+
+    Args:
+        client: the name of the host.
+        cluster_option: the words that select the cluster there.
+        lines: the commands, beginning with the login.
+        is_setting: whether the client's `cli_mode` is the cause.
+    """
+    start = " ".join(("cloudhsm-cli", "interactive", *cluster_option))
+    typed_lines = [_FILE_OPTION.sub(lambda option: f"{option[1]} {_FILE_NAMES[option[1]]}", line) for line in lines]
+    fix = f"on {client}, run `{start}` and type " + ", then ".join(f"`{line}`" for line in typed_lines)
+    if any(needs_session(line) for line in lines):
+        fix += "; TOKEN_FILE must be signed before it is used"
+    why = f"it did not come up on {client}"
+    if is_setting:
+        why = f"the cli_mode of {client} is single"
+        fix += "; or let hsmctl try: " + config_unset(f"clients.{client}.cli_mode")
+    return NoSession(f"{_purpose(lines)} needs the interactive mode of cloudhsm-cli", why, fix)
+
+
+def _purpose(lines: Sequence[str]) -> str:
+    """Name the part of the commands that needs a session."""
+    words = _QUOTED.sub("", " ".join(lines)).split()
+    if "mfa-token-sign" in words or "change-mfa" in words:
+        return "MFA"
+    if "generate" in words or "--approval" in words:
+        return "quorum approval"
+    return "setting a password"
