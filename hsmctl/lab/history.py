@@ -129,7 +129,7 @@ class History:
     def _log_keys(self, places: Sequence[HsmPlace], event: str, names: Sequence[str]) -> None:
         for name in names:
             for place in places:
-                self._audit.handle(place, {"event": event, "names": [name]})
+                self._audit.handle(place, {"event": event, "names": [name], "user": OTHER_USER})
 
     def _log_in(self, places: Sequence[HsmPlace], response: str) -> None:
         login = {"event": "login", "user": OTHER_USER, "role": UserRole.CRYPTO_USER, "response": response}

@@ -24,6 +24,7 @@ from hsmctl.lab.aws.group_rules import GroupRules
 from hsmctl.lab.aws.kms import EmulatedKms
 from hsmctl.lab.aws.kms_session import ClusterSession
 from hsmctl.lab.aws.kms_state import KmsSurroundings
+from hsmctl.lab.aws.log_search import LogSearch
 from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.aws.network_changes import NetworkChanges
 from hsmctl.lab.aws.network_operations import network_gaps
@@ -169,6 +170,7 @@ class _Parts:
                 **group_rules.gaps(),
                 **changes.gaps(),
                 ("ec2", "DescribeVpcEndpointServices"): cloudhsm.describe_endpoint_services,
+                ("logs", "FilterLogEvents"): LogSearch(vpc, self.rest, active, self.clock.present),
                 ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest, effects.backdated_faults),
                 **network_gaps(
                     lambda: subnet.shown_in(self.network.document()),

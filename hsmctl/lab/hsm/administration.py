@@ -143,9 +143,9 @@ class Administration:
         """Record a change of a user in the audit log."""
         self.node.send_event({"event": "user", "what": what, "user": user.name, "role": user.role})
 
-    def log_key_change(self, what: str, *names: str) -> None:
+    def log_key_change(self, client: ClientLogin, what: str, *names: str) -> None:
         """Record a change of keys, named by their object files, in the audit log."""
-        self.node.send_event({"event": "key", "what": what, "names": names})
+        self.node.send_event({"event": "key", "what": what, "names": names, "by": client.user})
 
     def _create_token(self, user: str) -> None:
         """Create the token of a crypto user, and reopen the module, which finds new tokens only then."""

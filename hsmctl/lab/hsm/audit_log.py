@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+from zlib import crc32
 
 from hsmctl.lab.hsm.key_attributes import reference
 from hsmctl.lab.hsm.user import UserRole
@@ -36,6 +37,9 @@ _THIS_BOOT = "Reboot counter : 0x1"
 _EARLIER_BOOT = "Reboot counter : 0x0"
 """Marks the entries that are dated back. They are numbered by themselves, so that no period of the log has a gap."""
 _DAY = 86_400
+_SERVICE_SESSION = 0x1004001
+"""The session of what no user does."""
+_USER_OPCODES = ("CN_CREATE_USER", "CN_CREATE_CO", "CN_CREATE_APPLIANCE_USER", "CN_DELETE_USER", "CN_CHANGE_PSWD")
 _SUCCESS = "0:HSM Return: SUCCESS"
 _RESPONSES: Mapping[str, str] = {
     "CKR_OK": _SUCCESS,
@@ -62,6 +66,8 @@ _OPCODES: Mapping[str, str] = {
     "unwrap": "CN_UNWRAP_KEY (0x1b)",
     "generate key": "CN_GENERATE_KEY (0x17)",
     "generate pair": "CN_GENERATE_KEY_PAIR (0x19)",
+    "extract": "CN_EXTRACT_MASKED_OBJECT_USER (0xf0)",
+    "close session": "CN_CLOSE_SESSION",
     "destroy": "CN_TOMBSTONE_OBJECT",
     "begin backup": "CN_BACKUP_BEGIN",
     "end backup": "CN_BACKUP_END",
@@ -85,6 +91,8 @@ class AuditTrail:
         self._clock = clock
         self._lock = threading.Lock()
         self._next: dict[tuple[Path, str], int] = {}
+        self._admins: dict[str, str] = {}
+        """By HSM, the admin who logged in last; changes of users are logged in that admin's session."""
 
     def streams(self) -> Iterator[tuple[str, str]]:
         """The cluster id and the stream's name of every log."""
@@ -107,9 +115,9 @@ class AuditTrail:
     def activated(self, place: HsmPlace, users: tuple[str, ...]) -> None:
         """Log the activation of an HSM and the creation of crypto users."""
         self._append(place, _OPCODES["change password"], _user("admin", _UNACTIVATED))
-        self._append(place, _OPCODES["login"], _user("admin", _ADMIN))
+        self._append(place, _OPCODES["login"], _user("admin", _ADMIN), by="admin")
         for user in users:
-            self._append(place, _OPCODES["create user"], _user(user, _CRYPTO_USER))
+            self._append(place, _OPCODES["create user"], _user(user, _CRYPTO_USER), by="admin")
 
     def backed_up(self, place: HsmPlace) -> None:
         """Log a backup of the HSM."""
@@ -120,16 +128,25 @@ class AuditTrail:
         """Log a key or key pair as if it had been generated a day ago."""
         self._append(place, _generation(names), _keys(names), dated_back=True)
 
+    def extracted(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
+        """Log that a new token key leaves for the other HSMs. It arrives there as if AWS had copied it: unlogged."""
+        for name in event["names"]:
+            self._append(place, _OPCODES["extract"], _keys([name]), by=event["user"])
+
     def handle(self, place: HsmPlace, event: Mapping[str, Any]) -> None:
         """Log an event of an HSM process, if CloudHSM logs such events."""
+        actor = event.get("by") or event.get("user", "")
         match event["event"]:
             case "login":
                 response = _RESPONSES[event["response"]]
-                self._append(place, _OPCODES["login"], _user(event["user"], _TYPES[event["role"]]), response)
+                if response == _SUCCESS and event["role"] == UserRole.ADMIN:
+                    self._admins[place.hsm_id] = actor
+                self._append(place, _OPCODES["login"], _user(actor, _TYPES[event["role"]]), response, by=actor)
             case "user":
                 admin = event["what"] == "create user" and event["role"] == UserRole.ADMIN
                 head = _OPCODES["create admin" if admin else event["what"]]
-                self._append(place, head, _user(event["user"], _TYPES[event["role"]]))
+                actor = self._admins.get(place.hsm_id, "")
+                self._append(place, head, _user(event["user"], _TYPES[event["role"]]), by=actor)
             case "certificate":
                 now = self._clock()
                 text = json.dumps({**event["fields"], "timestamp": int(now * 1000)})
@@ -139,19 +156,27 @@ class AuditTrail:
                 pass
             case "key":
                 if event["what"] in ("wrap", "unwrap"):  # UNCONFIRMED for SDK 5
-                    self._append(place, _OPCODES["wrapping key"], _keys(event["names"][-1:]))
-                self._append(place, _OPCODES[event["what"]], _keys(event["names"]))
+                    self._append(place, _OPCODES["wrapping key"], _keys(event["names"][-1:]), by=actor)
+                self._append(place, _OPCODES[event["what"]], _keys(event["names"]), by=actor)
             case "activated":
                 self.activated(place, ())
             case "created":
-                self._append(place, _generation(event["names"]), _keys(event["names"]))
+                self._append(place, _generation(event["names"]), _keys(event["names"]), by=actor)
             case "destroyed":
                 for name in event["names"]:
-                    self._append(place, _OPCODES["destroy"], _keys([name]))
+                    self._append(place, _OPCODES["destroy"], _keys([name]), by=actor)
 
     def _append(
-        self, place: HsmPlace, opcode: str, details: str = "", response: str = _SUCCESS, *, dated_back: bool = False
+        self,
+        place: HsmPlace,
+        opcode: str,
+        details: str = "",
+        response: str = _SUCCESS,
+        *,
+        by: str = "",
+        dated_back: bool = False,
     ) -> None:
+        """Write an entry; `by` is the user in whose session it happened."""
         path = self._path(place.cluster_id, place.hsm_id)
         now = self._clock()
         boot = _THIS_BOOT
@@ -160,8 +185,12 @@ class AuditTrail:
             boot = _EARLIER_BOOT
         with self._lock:
             number = self._number(path, boot)
-            text = _entry(now, boot, number, opcode, response, details or f"Log type : {_NO_LOG}")
-            _write(path, now, text)
+            text = _entry(boot, opcode, response).format(
+                time=f"{datetime.fromtimestamp(now, UTC):%m/%d/%y %H:%M:%S.%f}, usecs:{int(now * 1_000_000)}",
+                sequence=hex(number),
+                session=hex(_session_of(by)),
+            )
+            _write(path, now, text + (details or f"Log type : {_NO_LOG}"))
             self._next[path, boot] = number + 1
 
     def _number(self, path: Path, boot: str) -> int:
@@ -183,20 +212,50 @@ def _write(path: Path, now: float, text: str) -> None:
         stream.write(line)
 
 
-def _entry(now: float, boot: str, number: int, opcode: str, response: str, details: str) -> str:
-    """The text of an entry."""
-    moment = datetime.fromtimestamp(now, UTC)
-    return "\n".join(
-        (
-            f"Time: {moment:%m/%d/%y %H:%M:%S.%f}, usecs:{int(now * 1_000_000)}",
-            f"Sequence No : {number:#x}",
-            boot,
-            "Command Type(hex) : CN_MGMT_CMD (0x0)",
-            f"Opcode : {opcode}",
-            "Session Handle : 0x1004001",
-            f"Response : {response}",
-            details,
-        )
+def session_key_request(user: str) -> tuple[str, ...]:
+    """The entries of one request of an application, with the fields time, sequence, session and key to fill in."""
+    key = f"Log type : {_KEY_LOG}\nPriv/Secret Key Handle : {{key}}\nPublic Key Handle : 0"
+    steps = {"login": _user(user, _CRYPTO_USER), "unwrap": key, "close session": _user(user, _CRYPTO_USER)}
+    return tuple(_entry(_THIS_BOOT, _OPCODES[step], _SUCCESS) + details for step, details in steps.items())
+
+
+def in_second_layout(text: str) -> str:
+    """The entry in the layout that AWS's own parser knows beside that of the user guide.
+
+    UNCONFIRMED: which opcodes have `Key Handle`. Here it is every entry about one key that does not create it.
+    """
+    time, *lines = text.splitlines()
+    fields = {name.strip(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
+    if "Opcode" not in fields:
+        return text
+    opcode = fields["Opcode"].partition(" ")[0]
+    head = {name: fields.get(name, "") for name in ("Sequence No", "Reboot counter", "Opcode", "Command Type(hex)")}
+    user_id = int(fields.get("Session Handle", "0"), 16) >> 14
+    fields = {"Version No": "1.0", **head, "User id": str(user_id), **fields}
+    if opcode in _USER_OPCODES and "User Name" in fields:
+        fields |= {"Target User Name": fields.pop("User Name"), "Target User Type": fields.pop("User Type", "")}
+    if "Priv/Secret Key Handle" in fields:
+        handle = fields.pop("Priv/Secret Key Handle")
+        if fields.get("Public Key Handle") == "0" and not opcode.startswith(("CN_GENERATE", "CN_UNWRAP")):
+            del fields["Public Key Handle"]
+            fields["Key Handle"] = handle
+        else:
+            fields["Priv/Secret Key Handle"] = handle  # now after the public one
+    return "\n".join((time, *(f"{name}\t: {value}" for name, value in fields.items())))
+
+
+def _session_of(user: str) -> int:
+    """The session handle of a user. Its upper bits differ between users, as between the user guide's applications."""
+    if not user:
+        return _SERVICE_SESSION
+    return 0x2000001 + (crc32(user.encode()) % 0x3000 << 14)
+
+
+def _entry(boot: str, opcode: str, response: str) -> str:
+    """The lines that every entry begins with, with the fields time, sequence and session to fill in."""
+    return (
+        f"Time: {{time}}\nSequence No : {{sequence}}\n{boot}\nCommand Type(hex) : CN_MGMT_CMD (0x0)\n"
+        f"Opcode : {opcode}\nSession Handle : {{session}}\nResponse : {response}\n"
     )
 
 

@@ -132,7 +132,7 @@ def _delete(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer
         hsm.node.keyring.destroy(key)
         hsm.node.lock.look_again()
     for user in (key.owner, *key.sharers):
-        hsm.node.send_event({"event": "destroyed", "user": user, "names": [key.name], "number": 0})
+        hsm.node.send_event({"event": "destroyed", "user": user, "by": client.user, "names": [key.name], "number": 0})
     return {}
 
 
@@ -153,7 +153,7 @@ def _set_attribute(hsm: Administration, client: ClientLogin, args: Arguments) ->
         _approve(hsm, client, key, MANAGEMENT, args)
         hsm.node.keyring.set_attributes(key, {name: value})
         hsm.node.lock.look_again()
-    hsm.log_key_change("modify", key.name)
+    hsm.log_key_change(client, "modify", key.name)
     return {}
 
 
@@ -169,7 +169,7 @@ def _share(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
         for half in hsm.node.keyring.with_public_keys(key):
             hsm.node.keyring.share(half, user)
         hsm.node.lock.look_again()
-    hsm.log_key_change("share", key.name)
+    hsm.log_key_change(client, "share", key.name)
     return {}
 
 
@@ -181,7 +181,7 @@ def _unshare(hsm: Administration, client: ClientLogin, args: Arguments) -> Answe
         for half in hsm.node.keyring.with_public_keys(key):
             hsm.node.keyring.unshare(half, str(args["username"]).lower())
         hsm.node.lock.look_again()
-    hsm.log_key_change("share", key.name)
+    hsm.log_key_change(client, "share", key.name)
     return {}
 
 
@@ -209,7 +209,7 @@ def _use(hsm: Administration, client: ClientLogin, args: Arguments) -> Answer:
     args = {**args, "checks_hash": checks_hash_strength(hsm.node.folder, hsm.node.record)}
     result = key_use.use(key.stored, payload.stored if payload else None, args, keyring.token_key)
     if args["action"] in ("wrap", "unwrap"):
-        hsm.log_key_change(args["action"], *(each.name for each in (payload, key) if each))
+        hsm.log_key_change(client, args["action"], *(each.name for each in (payload, key) if each))
     return {"result": base64.b64encode(result).decode()}
 
 

@@ -36,6 +36,8 @@ class ProcessEvents:
             _log.warning("%s: %s", place.hsm_id, event["text"])
             return
         self.audit.handle(place, event)
+        if event["event"] == "created" and not event.get("is_certificate") and self.siblings(place.hsm_id):
+            self.audit.extracted(place, event)
         match event["event"]:
             case "activated":
                 self.activated(place)

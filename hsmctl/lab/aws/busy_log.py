@@ -1,0 +1,99 @@
+"""The audit log of an HSM under a busy application. Its million entries a day are computed, not stored.
+
+For each request the application logs in, unwraps a session key, and closes its session, which ends the key.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from time import gmtime, strftime
+
+from hsmctl.lab.aws.log_patterns import TermPattern
+from hsmctl.lab.hsm.audit_log import HsmLogEntry, session_key_request
+
+_MICROSECONDS_APART = 86_400
+_SESSIONS = 60_000
+"""After this many requests, the handles of sessions and keys are used again."""
+_REQUEST = session_key_request("web_cu")
+_SEQUENCE = re.compile(r"(?<=Sequence No : )\w+")
+_DIGIT = re.compile(r"[0-9a-f]")
+
+
+class BusyLog:
+    """The stored entries of an HSM between those of the application, all numbered without gaps."""
+
+    def __init__(self, stored: Sequence[HsmLogEntry], since: int, until: int) -> None:
+        """Let the application work from `since` to `until`, in milliseconds; `stored` is sorted by time."""
+        self._stored = stored
+        self._since = since
+        self._computed = range(max(0, (until - since) * 1000 // _MICROSECONDS_APART))
+        self._stored_positions = [
+            position + bisect_right(self._computed, entry.milliseconds, key=self._milliseconds)
+            for position, entry in enumerate(stored)
+        ]
+
+    def positions(self, since: int, until: int) -> range:
+        """Return the positions of the entries of a period, which includes both ends."""
+        first = bisect_left(self._computed, since, key=self._milliseconds)
+        first += bisect_left(self._stored, since, key=_time_of)
+        end = bisect_right(self._computed, until, key=self._milliseconds)
+        end += bisect_right(self._stored, until, key=_time_of)
+        return range(first, end)
+
+    def matching(self, positions: range, pattern: TermPattern) -> Iterator[tuple[int, HsmLogEntry]]:
+        """Yield the entries at these positions that match, in the order of the positions."""
+        kinds = {kind for kind in range(len(_REQUEST)) if self._may_match(kind, pattern)}
+        candidates: Sequence[int] = positions
+        if not kinds:
+            candidates = [position for position in self._stored_positions if position in positions][:: positions.step]
+        for position in candidates:
+            stored_before = bisect_left(self._stored_positions, position)
+            number = position - stored_before
+            if self._stored_positions[stored_before : stored_before + 1] == [position]:
+                entry = self._stored_entry(stored_before, position)
+            elif number % len(_REQUEST) in kinds:
+                entry = HsmLogEntry(self._milliseconds(number), self._text(number, position))
+            else:
+                continue
+            if pattern.matches(entry.text):
+                yield position, entry
+
+    def _stored_entry(self, index: int, position: int) -> HsmLogEntry:
+        entry = self._stored[index]
+        if not self._computed:
+            return entry
+        return HsmLogEntry(entry.milliseconds, _SEQUENCE.sub(f"{position:#x}", entry.text))
+
+    def _milliseconds(self, number: int) -> int:
+        return self._since + number * _MICROSECONDS_APART // 1000
+
+    def _text(self, number: int, position: int) -> str:
+        microseconds = self._since * 1000 + number * _MICROSECONDS_APART
+        request, kind = divmod(number, len(_REQUEST))
+        return _REQUEST[kind].format(
+            time=f"{_second(microseconds // 10**6)}.{microseconds % 10**6:06}, usecs:{microseconds}",
+            sequence=hex(position),
+            session=hex(0xF000000 + request % _SESSIONS),
+            key=0x1000000 + request % _SESSIONS,
+        )
+
+    def _may_match(self, kind: int, pattern: TermPattern) -> bool:
+        """Return False if no entry of this kind matches, whatever its numbers are; that saves computing them."""
+        if not self._computed or any(term in _REQUEST[kind] for term in pattern.excluded):
+            return False
+        shapes = "".join(_DIGIT.sub("0", self._text(kind, 16**digits)) for digits in range(8))
+        if pattern.alternatives:
+            return any(_DIGIT.sub("0", term) in shapes for term in pattern.alternatives)
+        return all(_DIGIT.sub("0", term) in shapes for term in pattern.required)
+
+
+def _time_of(entry: HsmLogEntry) -> int:
+    return entry.milliseconds
+
+
+@lru_cache(maxsize=16)
+def _second(seconds: int) -> str:
+    return strftime("%m/%d/%y %H:%M:%S", gmtime(seconds))

@@ -1,0 +1,108 @@
+"""FilterLogEvents for the audit log of one HSM, with AWS's patterns, order and page limits, which moto lacks."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from hsmctl.lab.aws.busy_log import BusyLog
+from hsmctl.lab.aws.cloudhsm_request import LabVpc
+from hsmctl.lab.aws.log_patterns import parse_pattern
+from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
+from hsmctl.lab.faults.fault import ActiveFaults
+from hsmctl.lab.hsm.audit_log import HsmLogEntry, in_second_layout
+
+_PAGE_EVENTS = 10_000
+_PAGE_BYTES = 1_048_576
+_EVENT_OVERHEAD = 26
+"""The bytes that CloudWatch Logs counts for an event, apart from its message."""
+_SEARCHED_PER_PAGE = 250_000
+"""After this many events a page ends, even if it is empty. AWS does not document its number."""
+_FIRST_OF_2024 = 1_704_067_200_000
+_DAY = 86_400
+
+
+@dataclass(frozen=True, slots=True)
+class LogSearch:
+    """Answers FilterLogEvents from the events that moto holds, as the faults `logs-…` change them."""
+
+    vpc: LabVpc
+    moto: AwsService
+    active: ActiveFaults
+    clock: Callable[[], float]
+
+    def __call__(self, call: Call) -> Answer:
+        """Answer a request. moto answers those that are not about exactly one stream of a cluster.
+
+        Raises:
+            AwsError: the request is not valid.
+        """
+        request = json.loads(call.body)
+        group = request.get("logGroupName", "")
+        streams = request.get("logStreamNames", ())
+        if not group.startswith("/aws/cloudhsm/") or len(streams) != 1 or call.region != self.vpc.region:
+            return self.moto.answer(call)
+        described = self.moto.answer(_describe_streams(call, group))  # this also delivers new entries
+        if described.status != 200:
+            return described
+        page = self._page(self._log(group, streams[0]), streams[0], request)
+        return Answer(body=json.dumps(page).encode(), content_type="application/x-amz-json-1.1")
+
+    def _log(self, group: str, stream_name: str) -> BusyLog:
+        """Return what CloudWatch Logs has received of a stream."""
+        from moto.logs.models import logs_backends
+
+        stream = logs_backends[self.vpc.account_id][self.vpc.region].groups[group].streams.get(stream_name)
+        events = sorted(stream.events if stream else (), key=lambda event: event.timestamp)
+        stored = [HsmLogEntry(event.timestamp, event.message) for event in events]
+        delays = [fault.seconds or 0 for fault in self.active.of("logs-late") if fault.hsm in (None, stream_name)]
+        until = int((self.clock() - max(delays, default=0)) * 1000)
+        if delays:
+            stored = [entry for entry in stored if entry.milliseconds <= until]
+        busy_faults = self.active.of("logs-busy")
+        if busy_faults and stream and stream_name.startswith("hsm-"):
+            return BusyLog(stored, int(busy_faults[0].since - _DAY) * 1000, until)
+        return BusyLog(stored, until, until)
+
+    def _page(self, log: BusyLog, stream_name: str, request: Mapping[str, Any]) -> dict[str, object]:
+        positions = _positions(log, request)
+        searched = positions[:_SEARCHED_PER_PAGE]
+        rest = positions[_SEARCHED_PER_PAGE:]
+        has_second_layout = bool(self.active.of("logs-second-layout"))
+        events: list[dict[str, object]] = []
+        size = 0
+        for position, entry in log.matching(searched, parse_pattern(request.get("filterPattern", ""))):
+            message = in_second_layout(entry.text) if has_second_layout else entry.text
+            size += len(message) + _EVENT_OVERHEAD
+            if size > _PAGE_BYTES or len(events) == request.get("limit", _PAGE_EVENTS):
+                rest = positions[positions.index(position) :]
+                break
+            times = {"timestamp": entry.milliseconds, "ingestionTime": entry.milliseconds}
+            events.append({"logStreamName": stream_name, **times, "message": message, "eventId": f"{position:056}"})
+        page: dict[str, object] = {"events": events, "searchedLogStreams": []}
+        if rest:
+            page["nextToken"] = f"{rest.start} {rest.stop} {rest.step}"
+        return page
+
+
+def _positions(log: BusyLog, request: Mapping[str, Any]) -> range:
+    """Return the positions that remain to be searched, in the order that was asked for."""
+    if token := request.get("nextToken"):
+        try:
+            return range(*map(int, token.split()))
+        except (TypeError, ValueError):
+            raise AwsError("InvalidParameterException", "The specified nextToken is invalid.") from None
+    positions = log.positions(request.get("startTime", 0), request.get("endTime", 2**63))
+    if request.get("startFromHead", True):
+        return positions
+    if request.get("startTime", 0) < _FIRST_OF_2024:
+        raise AwsError("InvalidParameterException", "startFromHead can be false only for a startTime from 2024 on.")
+    return positions[::-1]
+
+
+def _describe_streams(call: Call, group: str) -> Call:
+    body = json.dumps({"logGroupName": group, "limit": 1}).encode()
+    target = call.headers["x-amz-target"].replace("FilterLogEvents", "DescribeLogStreams")
+    return replace(call, body=body, headers={**call.headers, "x-amz-target": target, "content-length": str(len(body))})
