@@ -69,6 +69,7 @@ cloud-slow           0 0 0 0 0
 region-down          3 3 3 3 3
 region-denied        4 4 4 4 4
 zone-unsupported     0 0 0 0 0
+interfaces-many      0 0 0 0 0
 kms-denied           6 6 0 0 0  KMS stores
 kms-failing          0 0 0 0 0
 kms-time-up          0 0 0 0 0

@@ -236,6 +236,7 @@ FAULTS: dict[str, Fault] = {
     "region-down": _cloud(THROTTLED),
     "region-denied": _cloud(Denied("cloudhsm:DescribeClusters denied", "by a service control policy")),
     "zone-unsupported": _nothing,
+    "interfaces-many": _nothing,
     "kms-denied": _kms,
     "kms-failing": _nothing,
     "kms-time-up": _nothing,

@@ -151,8 +151,10 @@ class AwsClusterGroups(Service):
 
     def _interfaces(self, region: str, filter_name: str, value: str) -> Sequence[Mapping[str, Any]]:
         describe = self.aws.client("ec2", region).describe_network_interfaces
+        filters = [{"Name": filter_name, "Values": [value]}]
         with translated("ec2:DescribeNetworkInterfaces"):
-            return rows(describe, "NetworkInterfaces", Filters=[{"Name": filter_name, "Values": [value]}])
+            # In an account with very many interfaces, a request without pages fails.
+            return rows(describe, "NetworkInterfaces", Filters=filters, MaxResults=1000)
 
 
 _GROUPS = ("UserIdGroupPairs", "GroupId")

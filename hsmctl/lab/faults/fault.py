@@ -126,6 +126,7 @@ _KINDS = (
     FaultKind("region-down", _CLOUD, (Parameter.REGION,), "All AWS services of a region are unavailable."),
     FaultKind("region-denied", _CLOUD, (Parameter.REGION,), "A service control policy forbids a region."),
     FaultKind("zone-unsupported", _CLOUD, (), "The second AZ has no CloudHSM: new HSMs are refused there."),
+    FaultKind("interfaces-many", _CLOUD, (), "EC2 searches all network interfaces only if it is asked for pages."),
     FaultKind("s3-down", _CLOUD, (), "S3 is unavailable, and with it the shared state of a team."),
     FaultKind("kms-denied", _CLOUD, (), "IAM denies every call to KMS."),
     FaultKind("kms-failing", _CLOUD, (), "KMS has an internal error when it connects a key store."),

@@ -141,6 +141,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
             SelectBy.BY_GROUP: _by_filters("group-id"),
             SelectBy.BY_ADDRESS: _by_address,
         },
+        fixed={"MaxResults": 1000},  # in an account with very many interfaces, a request without pages fails
         kept=_fields("""NetworkInterfaceId SubnetId VpcId OwnerId AvailabilityZoneId InterfaceType Status
             SourceDestCheck PrivateIpAddress PrivateIpAddresses Ipv6Addresses Ipv6Address Ipv4Prefixes Ipv4Prefix
             Ipv6Prefixes Ipv6Prefix Groups GroupId Attachment InstanceId DeviceIndex RequesterManaged"""),

@@ -1,0 +1,49 @@
+"""DescribeNetworkInterfaces as EC2 answers it in an account with very many interfaces."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from urllib.parse import urlencode
+
+from hsmctl.lab.aws.ec2_protocol import Ec2Model, parse_form, parse_request
+from hsmctl.lab.aws.protocol import Answer, AwsError, Call
+from hsmctl.lab.aws.router import Gap
+from hsmctl.lab.faults.fault import ActiveFaults
+
+_INDEXED_FILTERS = frozenset(
+    {
+        "attachment.instance-id",
+        "group-id",
+        "mac-address",
+        "private-dns-name",
+        "private-ip-address",
+        "subnet-id",
+        "vpc-id",
+    }
+)
+"""The filters with which a request needs no pages (EC2 API reference, DescribeNetworkInterfaces)."""
+
+
+class ManyInterfaces:
+    """Passes requests on to `describe`, unless the fault `interfaces-many` is active."""
+
+    def __init__(self, describe: Gap, active: ActiveFaults) -> None:
+        self._describe = describe
+        self._active = active
+        self._model = Ec2Model()
+
+    def answer(self, call: Call) -> Answer:
+        """Answer a search through all interfaces only in pages, of which the first is empty.
+
+        Raises:
+            AwsError: the request has neither a page size nor an indexed filter. AWS's code is UNCONFIRMED.
+        """
+        form = dict(parse_form(call.body))
+        is_indexed = not _INDEXED_FILTERS.isdisjoint(parse_request(form).filters)
+        if is_indexed or not self._active.of("interfaces-many"):
+            return self._describe(call)
+        if "MaxResults" not in form:
+            raise AwsError("OperationNotPermitted", "The account has too many network interfaces. Use pagination.")
+        if form.pop("NextToken", None) is None:
+            return self._model.answer("DescribeNetworkInterfaces", {"NetworkInterfaces": [], "NextToken": "second"})
+        return self._describe(replace(call, body=urlencode(form).encode()))
