@@ -20,6 +20,7 @@ from hsmctl.change.operations import Runner
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.hsm_steps import (
@@ -152,7 +153,7 @@ class Hsms(Service):
             title += f" at {hsm.address}"
         else:
             steps = self._add_then_delete(cluster, hsm, waivers)
-        return self._plan(title, cluster, steps, leaving=[hsm], joining=1)
+        return self._plan(title, cluster, steps, leaving=[hsm], joining=1, deletes_first=keep_ip)
 
     def runners(self) -> Mapping[str, Runner]:
         """Return the runner of each step."""
@@ -245,12 +246,17 @@ class Hsms(Service):
         joining: int = 0,
         leaving: Sequence[Hsm] = (),
         warnings: Sequence[str] = (),
+        deletes_first: bool = False,
     ) -> Plan:
         preconditions: tuple[Precondition, ...] = ()
         if leaving:
             preconditions = self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={})
         total = len(existing_hsms(cluster)) + joining
         warnings = list(warnings)
+        if not deletes_first:
+            quota_checks, quota_warnings = self.use(HsmQuota).check(joining)
+            preconditions += quota_checks
+            warnings += quota_warnings
         if joining and total > DOCUMENTED_MOST:
             warnings.append(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more")
         if leaving and len(leaving) == total and has_keys_on_hsms(cluster):

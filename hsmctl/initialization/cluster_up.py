@@ -11,7 +11,7 @@ from pathlib import Path
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Certificates, Cluster, HsmState, called, existing_clusters, is_id
 from hsmctl.aws.cluster_section import new_section
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each_within
@@ -23,6 +23,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.clusters import AFTER_RESTORE, Clusters
+from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.hsms import DOCUMENTED_MOST, Hsms
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.cluster_ca import CustomerCas
@@ -31,7 +32,6 @@ from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
-from hsmctl.cluster.rules.creation_checks import hsm_quota_check
 from hsmctl.cluster.rules.initialization import expiry_warnings
 from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
@@ -334,14 +334,12 @@ class ClusterUp(Service):
             )
 
     def _quota_proofs(self, added_hsms: int, total: int) -> Proofs:
-        """Check the quotas. The documented default only warns, because the account can have a higher one."""
+        """Check the account's quota, and the documented size of a cluster that ends with `total` HSMs."""
         if added_hsms <= 0:
             return Proofs()
-        quota = self.use(AwsClusterPlacement).hsm_quota()
-        hsm_count = sum(len(existing_hsms(cluster)) for cluster in self.account.described())
-        proofs = Proofs((hsm_quota_check(hsm_count, added_hsms, quota),))
-        if quota.documented:
-            proofs = proofs.as_warnings()
+        fewer_hsms = OptionAdvice("ask for fewer with --hsms", in_window="ask for fewer in the form")
+        preconditions, warnings = self.use(HsmQuota).check(added_hsms, fewer_hsms)
+        proofs = Proofs(preconditions=preconditions, warnings=warnings)
         if total > DOCUMENTED_MOST:
             proofs += Proofs(
                 warnings=(f"AWS documents a maximum of {DOCUMENTED_MOST} HSMs for a cluster and may refuse more",)

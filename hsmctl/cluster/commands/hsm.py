@@ -18,6 +18,7 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import View
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.commands.hsm_output import HsmRow, hsm_table, read_hsm_rows
+from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.hsm_steps import catch_up_step, compare_counts_step, find_hsm
 from hsmctl.cluster.rules.scale import emptiest_zones
@@ -75,6 +76,7 @@ def add_hsms(
         selected = connection.account.only(cluster)
         hsms = connection.use(Hsms)
         connection.use(HsmZones).read_ahead()
+        connection.use(HsmQuota).read_ahead()
         new_zones = zones
         if not zones:
             blocked = session.blocked_zones(connection, selected)

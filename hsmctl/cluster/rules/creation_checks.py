@@ -127,16 +127,18 @@ def quota_check(cluster_count: int, quota: Quota) -> Precondition:
     )
 
 
-def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota) -> Precondition:
-    """Check that the quota allows these HSMs beside those that the region has."""
+def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota, alternative: str) -> Precondition:
+    """Check that the quota allows these HSMs beside those that the region has; `alternative` is another fix."""
+    fix = "request a higher quota: AWS console, Service Quotas, AWS CloudHSM"
+    if alternative:
+        fix = alternative + ", or " + fix
     origin = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
     return Precondition(
         what=f"the account's quota allows {counted(added_hsms, 'more HSM')}",
         problem="the account's HSM quota is too low",
         holds=hsm_count + added_hsms <= quota.value,
-        why=f"{hsm_count} of {quota.value} HSMs are used, {added_hsms} more are needed ({origin})",
-        fix=OptionAdvice("ask for fewer with --hsms", in_window="ask for fewer in the form")
-        + ", or request a higher quota: AWS console, Service Quotas, AWS CloudHSM",
+        why=f"{hsm_count} of {quota.value} HSMs are used, and the plan needs {added_hsms} more ({origin})",
+        fix=fix,
     )
 
 
