@@ -2,7 +2,8 @@
 
 A client host reads and changes only the HSMs that it is connected to. So it must be connected to every ACTIVE HSM, and
 its configuration must name exactly the HSMs that AWS lists. No HSM may be in the process of being added or removed: a
-new HSM gets its users from an earlier snapshot and would permanently miss the change (measured).
+new HSM gets its users from an earlier snapshot and would permanently miss the change (reported in
+RadiumGu/pix-proxy-samples).
 """
 
 from __future__ import annotations

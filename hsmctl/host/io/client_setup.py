@@ -206,7 +206,8 @@ class HostClients:
         """Check that a private key on the host is readable and has no passphrase. The key is not copied.
 
         Raises:
-            Conflict: it is missing or encrypted. With an encrypted key the client waits forever (measured).
+            Conflict: it is missing or encrypted. With an encrypted key the client waits forever
+                (user guide, getting-started-setup-mtls).
         """
         with self._clients.connected(host) as (_, files, entry):
             status = files.run(_as_root(entry, _KEY), f"{path}\n".encode()).status

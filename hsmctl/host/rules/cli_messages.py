@@ -1,8 +1,8 @@
 """The catalogue of messages of cloudhsm-cli and Client SDK 5: meaning and next step.
 
 Each text is a fragment to search for, because releases change the words around it. An unknown message is passed on
-unchanged and without an explanation. Each entry names its page of the AWS CloudHSM user guide; `measured` marks
-messages that were seen on real clusters and that AWS does not document.
+unchanged and without an explanation. Each entry names its page of the AWS CloudHSM user guide, or says who reported
+a message that AWS does not document.
 """
 
 from __future__ import annotations
@@ -15,6 +15,9 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Partial, Unreachable, UsageError
 from hsmctl.base.text_format import printable
 from hsmctl.token.rules.key_availability import KeyUnavailable
+
+REPORTED_BY_USERS = "reported by users in public code and issues"
+_REPORTED_FOR_5_18 = "reported by users of SDK 5.18, mainly in github.com/RadiumGu/pix-proxy-samples"
 
 
 class MessageSource(StrEnum):
@@ -36,7 +39,7 @@ class KnownMessage:
     next: str
     """The next step."""
     page: str
-    """The page of the user guide, or `measured`."""
+    """The page of the user guide, or who reported the message."""
     where: MessageSource = MessageSource.CLI
 
 
@@ -126,7 +129,10 @@ _LONGEST = 300
 _LOG = "read the log on that host: /opt/cloudhsm/run/cloudhsm-cli.log*"
 
 ALREADY_IN_HSM = "Trust anchor is already installed in Hsm"
-"""cloudhsm-cli prints this with error_code 1 although it added the anchor to the HSMs that lacked it (measured)."""
+"""cloudhsm-cli prints this with error_code 1 although it added the anchor to the HSMs that lacked it.
+
+Reported in RadiumGu/pix-proxy-samples.
+"""
 
 _CLI_MESSAGES = (
     KnownMessage(
@@ -135,7 +141,7 @@ _CLI_MESSAGES = (
         "the quorum token has too few signatures",
         "have more approvers sign the same file: "
         + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "Invalid username-signature pair",
@@ -143,7 +149,7 @@ _CLI_MESSAGES = (
         "a signature does not match that user's registered key, or the quorum token was already used",
         "request a new quorum token and sign it with the registered keys: "
         + Command("quorum status", cluster=SAME_CLUSTER),
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "No token signatures provided",
@@ -151,21 +157,21 @@ _CLI_MESSAGES = (
         "nobody has signed the quorum token",
         "have the approvers sign first: "
         + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "key quorum values must be set to a value greater than 1",
         UsageError,
         "a key needs two or more approvals for both management and use, or none at all",
         "set both values to 2 to 8, or omit both",
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "cannot be set to the value true by the user",
         UsageError,
         "the HSM sets this attribute itself for this kind of key",
         "omit the attribute",
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "Quorum approval is required",
@@ -229,7 +235,7 @@ _CLI_MESSAGES = (
         Conflict,
         "at least one HSM has no user with this name and role",
         Command("user list", cluster=SAME_CLUSTER),
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "must be available on at least 2 HSMs",
@@ -250,7 +256,7 @@ _CLI_MESSAGES = (
         Conflict,
         "some HSMs already had the trust anchor; it is now on the others too",
         "check the coverage: " + Command("mtls status", cluster=SAME_CLUSTER),
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "Maximum number of certificates registered",
@@ -285,14 +291,14 @@ _CLI_MESSAGES = (
         Unreachable,
         "the client cannot reach any HSM: its addresses are outdated, or a security group or route blocks it",
         Command("client check", cluster=SAME_CLUSTER) + ", then " + Command("net probe", cluster=SAME_CLUSTER),
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "HSM is disconnected",
         Unreachable,
         "the HSM does not answer, or mTLS is enforced and this client has no certificate",
         Command("net probe", cluster=SAME_CLUSTER) + ", then " + Command("client check", cluster=SAME_CLUSTER),
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "Could not read configuration-referenced file",
@@ -302,14 +308,14 @@ _CLI_MESSAGES = (
         + " names the file; "
         + Command("client fix", Blank("HOST"), cluster=SAME_CLUSTER)
         + " installs a missing customer CA",
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "%%HSM_IP_ADDRESS%%",
         UsageError,
         "this component has no HSM address yet",
         Command("client configure", Blank("HOST"), cluster=SAME_CLUSTER),
-        "measured",
+        _REPORTED_FOR_5_18,
     ),
     KnownMessage(
         "multiple clusters provided",
@@ -337,7 +343,7 @@ _CLI_MESSAGES = (
         UsageError,
         "--attributes does not accept `token`",
         "use --session for a session key",
-        "measured",
+        REPORTED_BY_USERS,
     ),
 )
 

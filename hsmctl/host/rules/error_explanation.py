@@ -47,7 +47,7 @@ class Explanation:
     means: str
     next: str
     page: str
-    """The page that documents it; `measured` if AWS does not."""
+    """The page that documents it, or who reported it if AWS does not."""
 
 
 def explain(text: str) -> tuple[Explanation, ...]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.host.rules.cli_messages import REPORTED_BY_USERS
 
 
 class JavaMessage(NamedTuple):
@@ -14,8 +15,8 @@ class JavaMessage(NamedTuple):
     """Any of these fragments names it, ignoring case."""
     means: str
     next: str
-    page: str = "measured"
-    """The page of the user guide; `measured` if only users have reported the text."""
+    page: str = REPORTED_BY_USERS
+    """The page of the user guide, or who reported the text."""
 
 
 _PACKAGE = "cloudhsm.jce.jni.exception"

@@ -2,7 +2,7 @@
 
 A listing combines the answers of all connected HSMs, which gives coverage and `inconsistent`. The token of a page is an
 offset. A token key can be created or used only when it is available on two HSMs; the client reports a failure of this
-check only after a long wait (user guide, manage-key-sync; 87 s measured).
+check only after a long wait (user guide, manage-key-sync; 87 s reported in RadiumGu/pix-proxy-samples).
 """
 
 from __future__ import annotations

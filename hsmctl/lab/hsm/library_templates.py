@@ -1,6 +1,6 @@
 """The templates that CloudHSM's PKCS#11 library takes, and its defaults (user guide, PKCS#11 attributes and key types).
 
-Return values that the guide does not give are those that users measured on hsm2m.medium.
+Return values that the guide does not give are those that Princemachiavelli/cakeys reports for hsm2m.medium.
 """
 
 from __future__ import annotations

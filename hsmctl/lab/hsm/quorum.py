@@ -23,7 +23,7 @@ APPROVAL_REQUIRED = "Quorum approval is required for this operation"
 QUORUM_FAILED = "Quorum Failed"
 NO_SIGNATURES = "No token signatures provided"
 WRONG_SIGNATURE = "Invalid username-signature pair for quorum authorization"
-"""Also the message for a token that was used already, as measured on real clusters."""
+"""Also the message for a token that was used already, as RadiumGu/pix-proxy-samples reports."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

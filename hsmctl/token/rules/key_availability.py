@@ -1,6 +1,6 @@
 """The key availability check of Client SDK 5: a client creates and uses only keys that two HSMs have.
 
-It refuses only after 87 s (measured by others), which is longer than most commands wait.
+It refuses only after 87 s (reported in RadiumGu/pix-proxy-samples).
 """
 
 from __future__ import annotations
