@@ -42,6 +42,7 @@ from hsmctl.lab.faults.control_plane import AwsFaults, TamperedService, metric_d
 from hsmctl.lab.faults.effect import Effects
 from hsmctl.lab.faults.fault import ActiveFaults, Family
 from hsmctl.lab.faults.injection import FaultInjector, Handler
+from hsmctl.lab.faults.interfaces import ManyInterfaces
 from hsmctl.lab.faults.key import KeyFaults
 from hsmctl.lab.faults.policy import PolicyFaults
 from hsmctl.lab.faults.process import CloudFaults, ProcessFaults, ReplicationFaults
@@ -160,6 +161,10 @@ class _Parts:
         self.network.apply_changes = changes.apply
         subnet = SubnetFaults(active, configuration.subnets[max(configuration.subnets)])
         cloudhsm = ZonedService(TamperedService(self.service, active), active, self.rest)
+        network = network_gaps(
+            lambda: subnet.shown_in(self.network.document()), REGION, self.rest, beside=lambda: self.rest.changed
+        )
+        interfaces = ManyInterfaces(network["ec2", "DescribeNetworkInterfaces"], active)
         router = create_router(
             cloudhsm,
             self.rest,
@@ -172,12 +177,8 @@ class _Parts:
                 ("ec2", "DescribeVpcEndpointServices"): cloudhsm.describe_endpoint_services,
                 ("logs", "FilterLogEvents"): LogSearch(vpc, self.rest, active, self.clock.present),
                 ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest, effects.backdated_faults),
-                **network_gaps(
-                    lambda: subnet.shown_in(self.network.document()),
-                    REGION,
-                    self.rest,
-                    beside=lambda: self.rest.changed,
-                ),
+                **network,
+                ("ec2", "DescribeNetworkInterfaces"): interfaces.answer,
             },
             create_event_history(lab, vpc.account_id, configuration.access_key_id, self.rest, self.clock),
         )
