@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -11,6 +12,7 @@ from hypothesis import strategies as st
 from support.status.timeline_world import logged
 
 from hsmctl.cluster.rules.audit_log import entry, gaps
+from hsmctl.lab.hsm.audit_log import in_second_layout
 
 LOGIN = """\
 Time: 12/19/17 21:01:16.962174, usecs:1513717276962174
@@ -93,3 +95,52 @@ def test_gaps_and_entries_make_a_whole(numbers: set[int]) -> None:
         for each in range(gap.first, gap.last + 1)
     ]
     assert sorted([*found, *numbers]) == list(range(min(numbers), max(numbers) + 1))
+
+
+def message(opcode, *details, response="0:HSM Return: SUCCESS"):
+    head = "Time: 12/13/17 23:09:04.761594, usecs:1513206544761594", "Sequence No : 0x29", f"Opcode : {opcode}"
+    return "\n".join((*head, "Session Handle : 0x2014004", f"Response : {response}", *details))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        message("CN_TOMBSTONE_OBJECT", "Priv/Secret Key Handle : 131079", "Public Key Handle : 0"),
+        message("CN_GENERATE_KEY_PAIR (0x19)", "Priv/Secret Key Handle : 131079", "Public Key Handle : 131078"),
+        message("CN_DELETE_USER (0xa1)", "User Name : alice", "User Type : CN_CRYPTO_OFFICER (2)"),
+    ],
+)
+def test_both_layouts_give_the_same_entry(text):
+    assert replace(entry(in_second_layout(text)), actor_id="") == entry(text)
+    assert not entry(in_second_layout(text)).lacks
+
+
+def test_user_name_beside_a_target_is_the_actor():
+    deletion = entry(message("CN_DELETE_USER", "User Name : admin", "Target User Name : alice"))
+    assert deletion.user == "alice"
+    assert deletion.actor == "admin"
+
+
+def test_user_name_beside_a_key_is_the_actor():
+    deletion = entry(message("CN_TOMBSTONE_OBJECT", "User Name : alice", "Key Handle : 0x20007"))
+    assert deletion.actor == "alice"
+    assert deletion.handles == (131079,)
+
+
+@pytest.mark.parametrize(
+    ("text", "lacks"),
+    [
+        (message("CN_TOMBSTONE_OBJECT", "Object : 7"), ("key handle",)),
+        (message("CN_DELETE_USER", "Subject : alice"), ("user name",)),
+        (message("CN_ZEROIZE", response="fine"), ("response",)),
+        (message("CN_TOMBSTONE_OBJECT", response="198:HSM Error: denied"), ()),
+        (message("CN_DELETE_USER", response="157:HSM Error: no such user"), ()),
+        (message("CN_SHARE_OBJECT"), ()),
+    ],
+)
+def test_entry_names_what_it_lacks(text, lacks):
+    assert entry(text).lacks == lacks
+
+
+def test_entry_keeps_the_names_of_its_fields():
+    assert entry(message("CN_LOGIN", "Name\t: x")).field_names[-2:] == ("Response", "Name")

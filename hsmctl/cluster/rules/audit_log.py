@@ -4,6 +4,9 @@ Each HSM has its own log stream. Its entries are numbered from 0 without gaps: a
 was lost or is late. The log holds management commands only, never the use of a key. Certificate storage has one more
 stream, which is named after the cluster; its events are JSON, and have no numbers.
 
+Entries have two layouts: that of the user guide, and one that AWS's own parser knows (aws-samples,
+siem-on-amazon-opensearch-service), with `Key Handle`, `Target User Name` and `User id`.
+
 `cloudhsm-cli` reports that HSMs disagree, but not which one is wrong. The audit logs show what reached each HSM. An
 entry can also be lost or late, so the result is only inferred, and an HSM with gaps in its log is left out.
 """
@@ -15,8 +18,9 @@ import re
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from itertools import pairwise
 
 SUCCESS = 0
@@ -72,6 +76,18 @@ OPCODES: Mapping[str, str] = {
 }
 """Descriptions of opcodes (user guide, audit log reference); other opcodes are shown by name."""
 
+LOGIN = "CN_LOGIN"
+CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
+"""Opcodes that make a key. They do not say whether it is a token key or a session key."""
+INSERT = "CN_INSERT_MASKED_OBJECT_USER"
+COPIES = frozenset({"CN_EXTRACT_MASKED_OBJECT_USER", INSERT})
+"""Opcodes with which a client copies a new token key to the other HSMs."""
+TOMBSTONE = "CN_TOMBSTONE_OBJECT"
+DESTROY_SESSION_KEY = "CN_DESTROY_OBJECT"
+_ABOUT_A_KEY = frozenset({*CREATES, *COPIES, TOMBSTONE, DESTROY_SESSION_KEY})
+_ABOUT_A_USER = frozenset({LOGIN, "CN_CREATE_USER", "CN_CREATE_CO", "CN_DELETE_USER", "CN_CHANGE_PSWD"})
+_HANDLE_FIELDS = ("Priv/Secret Key Handle", "Key Handle", "Public Key Handle")
+
 SESSIONS = frozenset(
     {
         *("CN_LOGIN", "CN_LOGOUT", "CN_APP_FINALIZE", "CN_CLOSE_SESSION", "CN_SESSION_CLOSE"),
@@ -101,11 +117,26 @@ class AuditEntry:
     """The HSM's return code; 0 is success."""
     response: str
     user: str = ""
+    """The user who logs in or out, or who is changed."""
     user_type: str = ""
     handles: tuple[int, ...] = ()
     """Handles of the keys concerned. cloudhsm-cli shows them as key references, in hexadecimal."""
     certificate: int | None = None
     """The handle of the certificate, in the stream of certificate storage."""
+    session: int = 0
+    """The handle of the session that sent the command; 0 if it is unknown."""
+    actor_id: str = ""
+    """The number of the user who sent the command; only in the second layout."""
+    actor: str = field(default="", compare=False)
+    """The user who sent the command, if the entry or a login shows it."""
+    is_actor_inferred: bool = field(default=False, compare=False)
+    """Whether that login was not in the same session."""
+    field_names: tuple[str, ...] = field(default=(), compare=False)
+    """The names of its fields, as they were logged."""
+    lacks: tuple[str, ...] = field(default=(), compare=False)
+    """What hsmctl needs of this opcode and could not read: "response", "key handle" or "user name"."""
+    follows_unread: bool = field(default=False, compare=False)
+    """Whether the entries right before it were not asked for, so that their absence is no gap."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,19 +165,49 @@ def entry(text: str) -> AuditEntry:
         raise ValueError("no audit log entry")
     code, _, response = fields.get("Response", "").partition(":")
     return_code = NO_CODE
-    if code.isdecimal():
+    if code.strip().isdecimal():
         return_code = int(code)
-    handles = (fields.get(f"{half} Key Handle", "0") for half in ("Priv/Secret", "Public"))
+    opcode = fields["Opcode"].partition(" ")[0]
+    handles = tuple(dict.fromkeys(filter(None, (_number(fields.get(name, "")) for name in _HANDLE_FIELDS))))
+    user = fields.get("User Name", "")
+    actor = ""
+    if handles or "Target User Name" in fields:
+        actor = user
+        user = fields.get("Target User Name", "")
+    is_lacking = {
+        "response": return_code == NO_CODE,
+        "key handle": return_code == SUCCESS and opcode in _ABOUT_A_KEY and not handles,
+        "user name": return_code == SUCCESS and opcode in _ABOUT_A_USER and not user,
+    }
     return AuditEntry(
         at=datetime.fromtimestamp(int(usecs[1]) / 1_000_000, UTC),
         sequence=int(fields["Sequence No"], 16),
-        opcode=fields["Opcode"].partition(" ")[0],
+        opcode=opcode,
         code=return_code,
-        response=response.removeprefix("HSM Error:").removeprefix("HSM Return:").strip(),
-        user=fields.get("User Name", ""),
-        user_type=fields.get("User Type", "").partition(" ")[0],
-        handles=tuple(int(handle) for handle in handles if handle.isdecimal() and int(handle)),
+        response=response.strip().removeprefix("HSM Error:").removeprefix("HSM Return:").strip(),
+        user=user,
+        user_type=fields.get("Target User Type", fields.get("User Type", "")).partition(" ")[0],
+        handles=handles,
+        session=_number(fields.get("Session Handle", "")),
+        actor_id=fields.get("User id", ""),
+        actor=actor,
+        field_names=_shared(tuple(filter(None, fields))),
+        lacks=tuple(name for name in is_lacking if is_lacking[name]),
     )
+
+
+def _number(text: str) -> int:
+    """Return the value of a decimal number, or of one with 0x; 0 if the text is neither."""
+    try:
+        return int(text, 16 if text.startswith("0x") else 10)
+    except ValueError:
+        return 0
+
+
+@lru_cache(maxsize=256)
+def _shared(names: tuple[str, ...]) -> tuple[str, ...]:
+    """Return one tuple for all entries with the same fields, to save memory."""
+    return names
 
 
 def _certificate_entry(text: str) -> AuditEntry:
@@ -162,6 +223,7 @@ def _certificate_entry(text: str) -> AuditEntry:
             code=SUCCESS if response == "OK" else NO_CODE,
             response=response,
             certificate=handle if isinstance(handle, int) else None,
+            field_names=_shared(tuple(fields)),
         )
     except (KeyError, OSError, OverflowError, RecursionError, TypeError, ValueError) as error:
         raise ValueError("no audit log entry") from error
@@ -171,7 +233,7 @@ def gaps(entries: Sequence[AuditEntry]) -> Iterator[MissingEntries]:
     """The numbers missing between the entries of one HSM; numbers before the first entry do not count."""
     ordered = sorted(entries, key=lambda entry: entry.sequence)
     for earlier, later in pairwise(ordered):
-        if later.sequence > earlier.sequence + 1:
+        if later.sequence > earlier.sequence + 1 and not later.follows_unread:
             yield MissingEntries(earlier.sequence + 1, later.sequence - 1, earlier.at, later.at)
 
 
