@@ -82,8 +82,6 @@ class Connection:
     """Prompts for a secret; each front end has its own way."""
     break_glass: str = ""
     """The operator's reason for changing a protected context in this run."""
-    time_limit: float | None = None
-    """Seconds that the command may take; a request to AWS takes no longer."""
     passwords: SecretCache = field(default_factory=SecretCache, repr=False)
     """The passwords that reading needs."""
     answers: SecretCache = field(default_factory=SecretCache, repr=False)
@@ -247,7 +245,7 @@ class Connection:
             secret_access_key=secret_access_key,
             emulator=context.emulator,
             role_folder=self.settings.state_folder / "roles" if context.emulator else None,
-            time_limit=self.time_limit,
+            first_answer_seconds=context.conveniences.first_answer_seconds,
             ask=lambda prompt: self.ask(prompt),
             explain_refusal=self._check_lab_runs,
         )
@@ -255,13 +253,6 @@ class Connection:
     def _check_lab_runs(self) -> None:
         if self.context.kind is ContextKind.LAB:
             check_lab_runs(self.settings.lab_home)
-
-    def extend_time_limit(self, seconds: float) -> None:
-        """Give AWS so many seconds from now, for a command that learns late how long it may take."""
-        if self.time_limit is not None:
-            self.time_limit = max(self.time_limit, seconds)
-            if "aws" in vars(self):
-                self.aws.extend_time_limit(seconds)
 
     @property
     def aws_requests(self) -> int:

@@ -18,6 +18,7 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import config_unset
 from hsmctl.base.text_format import some
+from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.new_settings import NewSettings
@@ -38,8 +39,6 @@ from hsmctl.net.rules.finding import FindingCode, NetFinding
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
 
-_CONNECT_SECONDS = 60.0
-_PROBE_SECONDS = 15.0
 _MOST_OBSTACLES = 3
 
 
@@ -243,13 +242,13 @@ class ClientAdmissions(Service):
 
     def _test(self, cluster: Cluster, host: str) -> tuple[bool, str, str]:
         """Return whether the host connects, what was seen, and the next step if it does not."""
-        ((_, outcome),) = self.use(ClientChecks).check(cluster, [host], seconds=_CONNECT_SECONDS, connect=True)
+        ((_, outcome),) = self.use(ClientChecks).check(cluster, [host], seconds=seconds_left(), connect=True)
         if not isinstance(outcome, Ok):
             return False, str(outcome.error), outcome.error.hint
         for finding in outcome.value:
             if finding.what == "connection":
                 return finding.level is FindingLevel.OK, finding.says, finding.fix
-        deadline = self.clock.monotonic() + _PROBE_SECONDS
+        deadline = end_of_limit(self.clock)
         probes = self.use(NetProbes).probe(
             [host], probe_targets(cluster), deadline=deadline, cluster_id=cluster.cluster_id
         )

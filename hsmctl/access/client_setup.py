@@ -31,7 +31,7 @@ from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Outcome
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import absolute
@@ -49,7 +49,6 @@ from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.state.rules.initialization import ANCHOR
 
 _ADD_CLUSTER = "run the configure tool on that host, with remove-cluster and add-cluster"
-_PLAN_SECONDS = 120.0
 
 
 class NothingToFix(Conflict):
@@ -153,7 +152,7 @@ class ClientSetups(Service):
                     return f"{host} is left out, because it uses a tunnel; name it to connect without the tunnel"
             return plan_one(host)
 
-        outcomes = dict(each_within(names, plan_or_warning, clock=self.clock, seconds=_PLAN_SECONDS))
+        outcomes = dict(each(names, plan_or_warning, clock=self.clock))
         steps: list[Step] = []
         warnings = []
         obstacles = []

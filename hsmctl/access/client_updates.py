@@ -19,7 +19,7 @@ from hsmctl.aws.cluster import Cluster, Hsm, usual_address
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, waive
 from hsmctl.base.errors import HsmctlError, Partial, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import some
 from hsmctl.change.operation_run import Run
@@ -47,8 +47,6 @@ from hsmctl.state.rules.open_problems import unclosed
 from hsmctl.sync.removal_check import RemovalCheck
 from hsmctl.sync.rules.last_copy import LastCopyInputs
 
-_READ_SECONDS = 20.0
-_WRITE_SECONDS = 180.0
 _LEFT_BEHIND = "clients_left_behind"
 """The result that names the hosts which an update has left without a valid address, as a JSON list."""
 _LAST_ACTIONS = (
@@ -192,7 +190,7 @@ class ClientUpdates(Service):
 
     def _read(self, cluster: Cluster) -> _Hosts:
         names = self._host_names(cluster)
-        outcomes = dict(each_within(names, self._look, clock=self.clock, seconds=_READ_SECONDS))
+        outcomes = dict(each(names, self._look, clock=self.clock))
         owners = self.use(ClientSetups).ownership()
         hosts = _Hosts()
         for name in names:
@@ -234,7 +232,7 @@ class ClientUpdates(Service):
         work = partial(
             self._update_host, cluster, _remaining_hsms(cluster, inputs.leaving), self.use(ClientSetups).ownership()
         )
-        outcomes = dict(each_within(names, work, clock=self.clock, seconds=_WRITE_SECONDS))
+        outcomes = dict(each(names, work, clock=self.clock))
         errors = {name: outcome.error for name, outcome in outcomes.items() if isinstance(outcome, Failed)}
         if errors:
             failed_names = sorted(errors)

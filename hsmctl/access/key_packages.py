@@ -12,7 +12,7 @@ from pathlib import Path
 from hsmctl.access.actions import AccessAction
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import some
 from hsmctl.change.operations import Runner
@@ -67,8 +67,9 @@ class KeyPackages(Service):
 
     def check(self, hosts: Sequence[str], seconds: float, cluster_id: str = "") -> tuple[KeyOperations, ...]:
         """Ask the hosts at the same time. Their libraries are loaded for the cluster; nobody is logged in."""
-        check_host = partial(self._check_host, cluster_id, self.clock.monotonic() + seconds)
-        outcomes = dict(each_within(hosts, check_host, clock=self.clock, seconds=seconds))
+        deadline = self.clock.monotonic() + seconds
+        check_host = partial(self._check_host, cluster_id, deadline)
+        outcomes = dict(each(hosts, check_host, clock=self.clock, deadline=deadline))
         results = []
         for host in hosts:
             outcome = outcomes[host]

@@ -8,6 +8,7 @@ from collections.abc import Collection, Sequence
 from hsmctl.access.client_checks import ClientChecks
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.probe import probe_targets
@@ -30,8 +31,6 @@ _REPAIRS = {
 }
 """The topics that the plans of a noun can repair."""
 _WITH_LOGIN = {Topic.KEYS, Topic.LOGIN, Topic.ENFORCEMENT}
-_SECONDS = 60.0
-_PROBE_SECONDS = 10.0
 
 _logger = logging.getLogger(__name__)
 
@@ -65,7 +64,7 @@ class Rechecks(Service):
             if Topic.PROBE in to_check:
                 self._probe(cluster, findings)
             levels = frozenset(EvidenceLevel)
-            deadline = self.clock.monotonic() + _SECONDS
+            deadline = end_of_limit(self.clock)
             if Topic.CHECK in to_check and may_log_in:
                 self.use(SyncChecks).check_cluster(cluster, levels, deadline=deadline)
             elif to_check & {Topic.USERS, Topic.POLICIES, *_WITH_LOGIN}:
@@ -97,7 +96,7 @@ class Rechecks(Service):
     def _probe(self, cluster: Cluster, findings: Sequence[Finding]) -> None:
         """Test again from the clients whose last test failed."""
         clients = sorted({finding.name for finding in findings if finding.subject.topic is Topic.PROBE})
-        deadline = self.clock.monotonic() + _PROBE_SECONDS
+        deadline = end_of_limit(self.clock)
         list(
             self.use(NetProbes).probe(clients, probe_targets(cluster), deadline=deadline, cluster_id=cluster.cluster_id)
         )
@@ -107,7 +106,7 @@ class Rechecks(Service):
         troubled = {finding.name for finding in findings if finding.subject.topic in (Topic.CLIENT, Topic.ADDRESSES)}
         hosts = [name for name in self.connection.clients.names() if name in troubled]
         if hosts:  # no names would mean all hosts
-            list(self.use(ClientChecks).check(cluster, hosts, seconds=_SECONDS, connect=True))
+            list(self.use(ClientChecks).check(cluster, hosts, seconds=seconds_left(), connect=True))
 
 
 def _is_about_one_of(plan: Plan, findings: Sequence[Finding]) -> bool:

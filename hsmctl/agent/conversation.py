@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from hsmctl.agent.ckr import Refused
 from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PROTOCOL, Malformed, ReadExactly, Write, read_frame, write_frame
-from hsmctl.agent.inventory import Listing, Module, ModuleSession, Slot, TokenOperation
+from hsmctl.agent.inventory import Batch, Listing, Module, ModuleSession, Slot, TokenOperation
 
 Authenticate = Callable[[str, str, Mapping[str, Any]], tuple[int, str]]
 """Converts user, password and requested token to the slot and PIN to use; raises Refused."""
@@ -152,7 +152,7 @@ class Conversation:
                 batch = next(batches, None)
             if batch is None:
                 break
-            yield {"keys": batch}
+            yield {"keys": batch, "expected": batch.expected if isinstance(batch, Batch) else None}
         yield {"keys": [], "total": self.total()}
 
 

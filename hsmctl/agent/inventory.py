@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import NOT_LOADED, WORD, DirectCalls
@@ -39,6 +39,14 @@ class ModuleSession(NamedTuple):
 
     slot_id: int
     handle: int
+
+
+class Batch(list[dict[str, Any]]):
+    """A part of a listing; `expected` is the number of objects in the whole."""
+
+    def __init__(self, keys: Iterable[dict[str, Any]], expected: int) -> None:
+        super().__init__(keys)
+        self.expected = expected
 
 
 class Module:
@@ -139,7 +147,7 @@ class Module:
             page = handles[start : start + size]
             keys = dict(zip(page, read(page)))  # noqa: B905 - `strict` is newer
             left |= {handle for handle, key in keys.items() if key}
-            yield [key for key in keys.values() if key]
+            yield Batch((key for key in keys.values() if key), expected=len(handles))
         if len(left) < len(handles) and not (left and left <= {*self.find(session)}):
             raise Refused("", "the objects vanished while they were being listed")
 

@@ -9,6 +9,7 @@ from functools import partial
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
+from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.drift import (
     HSMCTL,
@@ -26,8 +27,6 @@ from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.status.io.cloudtrail import AwsCloudTrail, CloudTrailEvents
 from hsmctl.status.timeline import HISTORY
 
-_SECONDS = 5.0
-"""How long a plan waits for tags and CloudTrail."""
 _AROUND = timedelta(minutes=15)
 _OF_KEYS = (KmsAction.ENABLE_KMS_KEY, KmsAction.DISABLE_KMS_KEY, KmsAction.DELETE_KMS_KEY, KmsAction.UNDELETE_KMS_KEY)
 _OF_STORES = (KmsAction.MOVE_STORE, KmsAction.GIVE_PASSWORD, KmsAction.DELETE_STORE)
@@ -45,7 +44,7 @@ class Drift(Service):
         """The plan with warnings of drift, or with one that the managing tool is unknown."""
         if not changes_cluster(plan) and not any(step.action in (*_OF_KEYS, *_OF_STORES) for step in plan.steps):
             return plan
-        deadline = self.clock.monotonic() + _SECONDS
+        deadline = deadline_for_extras(self.clock)
         try:
             more = within(lambda: tuple(self._warnings(plan)), "CloudTrail", clock=self.clock, deadline=deadline)
         except HsmctlError as error:

@@ -16,6 +16,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
+from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.operation_run import Playbook
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepRecord, StepResults, StepState
@@ -353,7 +354,6 @@ def _identity(inputs: Mapping[str, str], object_class: ObjectClass) -> Identity:
     return Identity(object_class, bytes.fromhex(inputs["id"]), bytes.fromhex(inputs["label"]))
 
 
-_SECONDS = 10.0
 _CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM, KmsAction.CREATE_STORE, KmsAction.CREATE_KMS_KEY)
 """Steps whose `look` only reads from AWS."""
 
@@ -363,7 +363,7 @@ Copies = Callable[[str, str], Sequence[Backup]]
 
 def with_ids(operation: Operation, playbook: Callable[[], Playbook], copies: Copies, clock: Clock) -> Operation:
     """The operation with those steps done whose result AWS shows; nothing is changed or recorded."""
-    deadline = clock.monotonic() + _SECONDS
+    deadline = deadline_for_extras(clock)
     steps = list(operation.steps)
     for index, record in enumerate(operation.steps):
         action = record.step.action

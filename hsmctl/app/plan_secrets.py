@@ -9,13 +9,12 @@ from functools import partial
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.connection import Connection
 from hsmctl.key.planned_tokens import PlannedTokens
-
-_LOGIN_SECONDS = 60.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,5 +131,5 @@ class PlanSecrets:
         replica = partial(connection.replica, name, self._operation.plan.cluster_id)
         return StepSecret(
             read=lambda: connection.login(replica()),
-            test=lambda: connection.token_opener.look([replica()], _LOGIN_SECONDS, lambda _, __: None),
+            test=lambda: connection.token_opener.look([replica()], seconds_left(), lambda _, __: None),
         )

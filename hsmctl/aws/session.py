@@ -22,10 +22,12 @@ from hsmctl.aws.connection_errors import ca_bundle_in_use, tls_error
 from hsmctl.aws.control_plane import ControlPlane as ControlPlane
 from hsmctl.aws.errors import translated
 from hsmctl.aws.foreign_answers import iam_action, refuse_foreign
+from hsmctl.aws.silence import SHORTEST_WAIT, Silences
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.loopback import NAME_EMULATOR, is_loopback
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Prompt, Secret
+from hsmctl.base.time_limit import SILENCE_SECONDS, current_limit, patience, seconds_left
 
 if TYPE_CHECKING:
     from boto3.session import Session as Boto3Session
@@ -87,16 +89,11 @@ class Caller:
 Answer = TypeVar("Answer")
 
 _CONNECT_SECONDS = 3
-_READ_SECONDS = 10
 _CHANGE_SECONDS = 60
 """How long to wait for the answer to a change: it is sent only once, and AWS can take longer than for reading."""
 _TRIES = 4
 _SHORTEST_TRY = 5.0
 """Seconds for one try where a time limit leaves room for only a few."""
-_SHORTEST_WAIT = 1.0
-"""Seconds that AWS always has to answer."""
-_SHARE_FOR_AWS = 0.8
-"""The part of a time limit in which AWS must answer; the rest is for starting and printing."""
 
 _VARIABLES: dict[str, tuple[Any, Any, Any, Any]] = {
     "region": ("region", ["AWS_REGION", "AWS_DEFAULT_REGION"], None, None)
@@ -125,13 +122,13 @@ class Aws:
         emulator: bool = False,
         role_folder: Path | None = None,
         tries: int = _TRIES,
-        time_limit: float | None = None,
+        first_answer_seconds: float = SILENCE_SECONDS,
         ask: Callable[[Prompt], Secret] = _nobody_to_ask,
         explain_refusal: Callable[[], None] = lambda: None,
     ) -> None:
         """Nothing is read or imported yet. A read request is sent at most `tries` times.
 
-        All reads of clusters, backups and the caller must end `time_limit` seconds from now. With `emulator`, the
+        An endpoint counts as dead if the first answer takes more than `first_answer_seconds`. With `emulator`, the
         endpoint of every service must be on this machine, wherever it is configured. The credentials of roles are
         saved in `role_folder`, by default where the AWS CLI has them. `explain_refusal` is called when no
         connection can be made; it raises an error if it knows why, which ends the tries.
@@ -147,8 +144,7 @@ class Aws:
         self._variables = _VARIABLES if access_key_id is None else _VARIABLES_OF_THE_LAB
         self._role_folder = role_folder
         self._tries = tries
-        self._time_limit = time_limit
-        self._began = time.monotonic()
+        self._silences = Silences(first_answer_seconds)
         self._ask = ask
         self._explain_refusal = explain_refusal
         self._sign_in: SignIn | None = None
@@ -167,13 +163,8 @@ class Aws:
         """The cloudhsmv2 service."""
         return ControlPlane(self._named_region, partial(self._cloudhsm, self._tries), self._changing, self._in_time)
 
-    def extend_time_limit(self, seconds: float) -> None:
-        """Let reads go on for so many seconds from now, if there is a time limit and it ends earlier."""
-        if self._time_limit is not None:
-            self._time_limit = max(self._time_limit, time.monotonic() - self._began + seconds)
-
     def with_profile(self, profile: str | None) -> Aws:
-        """A session with another profile, and with the region, the endpoint and the time limit of this one."""
+        """A session with another profile, and with the region and the endpoint of this one."""
         return Aws(
             profile=profile,
             region=self._named_region() or None,
@@ -181,7 +172,6 @@ class Aws:
             emulator=self._local,
             role_folder=self._role_folder,
             tries=self._tries,
-            time_limit=self._left(),
             ask=self._ask,
             explain_refusal=self._explain_refusal,
         )
@@ -252,19 +242,22 @@ class Aws:
         endpoint_url = self._endpoint_url if self._local else None
         with self._making:
             if key not in self._clients and changes:
-                self._clients[key] = ThrottlingRetry(self._connect(service, region, endpoint_url, 1, _CHANGE_SECONDS))
+                self._clients[key] = ThrottlingRetry(
+                    self._connect(service, region, endpoint_url, 1, patience(_CHANGE_SECONDS))
+                )
             elif key not in self._clients:
                 self._clients[key] = self._connect(service, region, endpoint_url, self._tries)
             return self._clients[key]
 
     def quick_client(self, service: str) -> BaseClient:
         """A client that gives up early, for a service without which a command can go on."""
-        seconds = max(_SHORTEST_WAIT, min(_SHORTEST_TRY, (self._left() or _CHANGE_SECONDS) / 8))
+        seconds = max(SHORTEST_WAIT, min(_SHORTEST_TRY, (_rest_of_timeout() or _CHANGE_SECONDS) / 8))
         return self._connect(service, self._region, self._endpoint_url if self._local else None, 2, seconds)
 
     def _connect(
-        self, service: str, region: str | None, endpoint_url: str | None, tries: int, seconds: float = _READ_SECONDS
+        self, service: str, region: str | None, endpoint_url: str | None, tries: int, seconds: float | None = None
     ) -> BaseClient:
+        """A new client. Each try has so many `seconds`; without them, requests wait as the time limit says."""
         secret = self._secret_access_key
         with translated(service), self._making:
             client: BaseClient = self._boto3.client(
@@ -276,6 +269,8 @@ class Aws:
                 config=self._config(tries, seconds),
             )
         client.meta.events.register("before-send.*.*", self._count)
+        if seconds is None:
+            self._silences.watch(client, tries)
         if self._sign_in:
             client.meta.events.register_first("needs-retry.*.*", self._sign_in.after_answer)  # type: ignore[arg-type]
         return self._checked(service, client)
@@ -307,7 +302,7 @@ class Aws:
 
     def _credential_client(self, create: Callable[..., BaseClient], service: str, **options: Any) -> BaseClient:  # noqa: ANN401 - botocore's
         """A client that gets credentials from STS or IAM Identity Center, by the same rules as all others."""
-        config = self._config(self._tries, _READ_SECONDS)
+        config = self._config(self._tries, None)
         if own_config := options.get("config"):
             config = config.merge(own_config)
         options["config"] = config
@@ -315,15 +310,8 @@ class Aws:
         client = create(service, **options)
         if self._local and self._endpoint_url and not is_loopback(client.meta.endpoint_url):
             client = create(service, **options, endpoint_url=self._endpoint_url)
+        self._silences.watch(client, self._tries)
         return self._checked(service, client)
-
-    def _ask_outside_limit(self, prompt: Prompt) -> Secret:
-        """The time in which somebody types a code does not count."""
-        asked_at = time.monotonic()
-        try:
-            return self._ask(prompt)
-        finally:
-            self._began += time.monotonic() - asked_at
 
     def _count(self, event_name: str, **_: object) -> None:
         """Count one request; returning None lets botocore send it."""
@@ -362,7 +350,7 @@ class Aws:
             from hsmctl.aws.sign_in import SignIn
 
             roles = RoleCache(self._role_folder)
-            self._sign_in = self._sign_in or SignIn(self._credential_session, self._ask_outside_limit, roles)
+            self._sign_in = self._sign_in or SignIn(self._credential_session, self._ask, roles)
             session.register_component("credential_provider", self._sign_in)
         return session
 
@@ -388,9 +376,9 @@ class Aws:
             return self._session.get_config_variable("region") or ""
 
     def _changing(self) -> CloudHSMV2Client:
-        return cast("CloudHSMV2Client", ThrottlingRetry(self._cloudhsm(1, _CHANGE_SECONDS)))
+        return cast("CloudHSMV2Client", ThrottlingRetry(self._cloudhsm(1, patience(_CHANGE_SECONDS))))
 
-    def _cloudhsm(self, tries: int, seconds: float = _READ_SECONDS) -> CloudHSMV2Client:
+    def _cloudhsm(self, tries: int, seconds: float | None = None) -> CloudHSMV2Client:
         return cast("CloudHSMV2Client", self._connect("cloudhsmv2", self._region, self._endpoint_url, tries, seconds))
 
     def _sts(self) -> STSClient:
@@ -398,35 +386,29 @@ class Aws:
         endpoint_url = self._endpoint_url if self._local else None
         return cast("STSClient", self._connect("sts", self._region, endpoint_url, self._tries))
 
-    def _left(self) -> float | None:
-        """The rest of the time limit, at least a second; None without a limit."""
-        if self._time_limit is None:
-            return None
-        return max(_SHORTEST_WAIT, self._began + self._time_limit - time.monotonic())
-
     def _in_time(self, read: Callable[[], Answer]) -> Answer:
-        """What a read returns, unless the time limit is over before, for example while a busy machine loads boto3.
+        """What a read returns, unless --timeout is over before, for example while a busy machine loads boto3.
 
         Raises:
             Unreachable: it is over.
         """
-        if self._time_limit is not None:
-            self.ask_now()
-        left = self._left()
-        if left is None:
+        if current_limit().typed is None:
             return read()
+        self.ask_now()
         from hsmctl.base.clock import SystemClock
         from hsmctl.base.fanout import within
 
-        return within(read, "AWS", clock=SystemClock(), deadline=time.monotonic() + left)
+        return within(read, "AWS", clock=SystemClock(), deadline=time.monotonic() + max(SHORTEST_WAIT, seconds_left()))
 
-    def _config(self, tries: int, seconds: float) -> Config:
+    def _config(self, tries: int, seconds: float | None) -> Config:
         """Short time-outs and limited retries; with a custom endpoint no option that would change its address."""
         from botocore.config import Config
 
-        if (left := self._left()) and seconds == _READ_SECONDS:
-            tries = min(tries, max(1, int(left // _SHORTEST_TRY)))
-            seconds = min(seconds, max(_SHORTEST_WAIT, _SHARE_FOR_AWS * left / tries))
+        if seconds is None:
+            seconds = SILENCE_SECONDS
+            if left := _rest_of_timeout():
+                tries = min(tries, max(1, int(left // _SHORTEST_TRY)))
+                seconds = min(seconds, left)
         config = Config(
             connect_timeout=min(_CONNECT_SECONDS, seconds),
             read_timeout=seconds,
@@ -437,6 +419,13 @@ class Aws:
             return config
         custom = Config(inject_host_prefix=False, use_fips_endpoint=False, use_dualstack_endpoint=False)
         return config.merge(custom).merge(Config(proxies={}) if self._local else Config())
+
+
+def _rest_of_timeout() -> float | None:
+    """What is left of --timeout, at least a second; None without the option."""
+    if current_limit().typed is None:
+        return None
+    return max(SHORTEST_WAIT, seconds_left())
 
 
 def _shorten_log() -> None:

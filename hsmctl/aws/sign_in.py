@@ -10,19 +10,25 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from threading import RLock, local
-from typing import Any
+from typing import Any, TypeVar
 
 from botocore import exceptions as boto
-from botocore.credentials import Credentials, ReadOnlyCredentials
+from botocore.credentials import Credentials, ReadOnlyCredentials, RefreshableCredentials
 from botocore.session import Session
 
 from hsmctl.aws.errors import DENIED, EXPIRED, EXPIRED_OR_SKEWED, FIX, UNKNOWN_KEY, one_line, refusal, translated
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.aws.profile_chain import ProfileChain
 from hsmctl.aws.role_cache import RoleCache
+from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import FanOut
+from hsmctl.base.progress import awaited
 from hsmctl.base.secret import Prompt, Secret
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, deadline_for_answer, timed_out
 
+T = TypeVar("T")
 _FROM_FILES = ("shared-credentials-file", "config-file")
 _CORRECT_PROFILE = "correct the profile in ~/.aws/config"
 _UNTRANSLATED = (AttributeError, LookupError, OSError, RuntimeError, TypeError, ValueError)
@@ -100,6 +106,8 @@ class SignIn(Credentials):
             with self._explained():
                 self._loaded = self._load()
         if not self._chain.needs_mfa:
+            if isinstance(self._loaded, RefreshableCredentials) and self._loaded.refresh_needed():
+                return self._in_time(self._loaded.get_frozen_credentials)
             with self._explained():
                 return self._loaded.get_frozen_credentials()
         with MFA_CODES.turn:
@@ -109,6 +117,22 @@ class SignIn(Credentials):
                 if self._typed_for:
                     MFA_CODES.failed(self._typed_for, error)
                 raise
+
+    def _in_time(self, get: Callable[[], T]) -> T:
+        """What `get` returns. botocore waits for a credential_process for ever, and that may wait for a person."""
+
+        def get_or_explain(_: str) -> T:
+            with self._explained():
+                return get()
+
+        what = "the AWS credentials"
+        with awaited(what):
+            attempt = FanOut([what], get_or_explain, SystemClock())
+            for _, outcome in attempt.outcomes(deadline_for_answer(silence=LONG_SILENCE_SECONDS)):
+                if isinstance(outcome, Failed):
+                    raise outcome.error
+                return outcome.value
+            raise timed_out(what, silence=LONG_SILENCE_SECONDS, fix="run the profile's credential_process by hand")
 
     def _with_mfa(self, loaded: Credentials) -> ReadOnlyCredentials:
         with self._explained():
@@ -124,7 +148,8 @@ class SignIn(Credentials):
         roles = session.get_component("credential_provider").get_provider("assume-role")
         roles.cache = self._roles
         roles._prompter = self._mfa_code
-        credentials = session.get_credentials()
+        # With MFA the work stays on this thread, where the code is typed.
+        credentials = session.get_credentials() if self._chain.needs_mfa else self._in_time(session.get_credentials)
         if credentials is None:
             raise boto.NoCredentialsError
         self.method = credentials.method

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import timedelta
 
+from hsmctl.base.time_limit import SILENCE_SECONDS
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Conveniences:
@@ -17,6 +19,8 @@ class Conveniences:
 
     AWS accepts a request until five minutes after it was signed; one more minute is for its listing.
     """
+    first_answer_seconds: float = SILENCE_SECONDS
+    """How long the first answer of the AWS endpoint may take without --timeout."""
     counts_span: timedelta = timedelta(hours=1)
     """The period whose counts of keys are compared before an HSM is deleted."""
     late_counts: bool = True
@@ -41,6 +45,7 @@ ORDINARY = Conveniences()
 OF_THE_LAB = Conveniences(
     poll_seconds=0.05,
     request_grace_seconds=90.0,
+    first_answer_seconds=8.0,
     counts_span=timedelta(seconds=150),  # the last value is enough, and that is up to two minutes old
     late_counts=False,
     replication_grace=timedelta(0),

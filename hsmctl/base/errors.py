@@ -78,7 +78,11 @@ class Unreachable(HsmctlError):
 
 
 class TimedOut(Unreachable):
-    """hsmctl's own time limit ended the wait for an answer."""
+    """hsmctl's own time limit ended the wait for an answer; `fix` is the part of the hint that needs no --timeout."""
+
+    def __init__(self, what: str, why: str = "", hint: str = "", *, fix: str = "") -> None:
+        super().__init__(what, why, hint)
+        self.fix = fix
 
 
 class Denied(HsmctlError):

@@ -10,6 +10,7 @@ The limit in force belongs to the running command, and `FanOut` hands it on to i
 from __future__ import annotations
 
 import math
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -25,6 +26,8 @@ SILENCE_SECONDS = 30.0
 """An endpoint or a host that says nothing for so long counts as dead."""
 LONG_SILENCE_SECONDS = 150.0
 """For a program that has started and is working. The key availability check alone is silent for 87 s."""
+DEAD_FOR_SECONDS = 10.0
+"""After a silence, the next steps of a command get the same error at once instead of each waiting again."""
 OVERALL_SECONDS = 3600.0
 """Ends work that never stops answering, so that scheduled jobs cannot pile up."""
 _SHORTEST_SUGGESTION = 120.0
@@ -106,6 +109,11 @@ def patience(silence: float = SILENCE_SECONDS) -> float:
     return max(silence, limit.left)
 
 
+def deadline_for_answer(deadline: float = math.inf, silence: float = SILENCE_SECONDS) -> float:
+    """Return when `patience` is over, or the `deadline` if that is earlier; both are times of `time.monotonic`."""
+    return min(deadline, time.monotonic() + patience(silence))
+
+
 def deadline_for_extras(clock: Clock, deadline: float | None = None) -> float:
     """Return until when to wait for what a result can do without, such as audit logs; half of the time stays free.
 
@@ -122,21 +130,21 @@ def timed_out(what: str, *, silence: float | None = None, fix: str = "", activit
     Args:
         what: the subject of the error, such as `no answer from app1`.
         silence: what was given to `patience`, if the wait was for one answer.
-        fix: what to do if the other side is dead rather than slow.
+        fix: what to do if the other side is dead rather than slow. With it, `what` must name that side.
         activity: the work that was waited for, if it ran on another thread.
     """
     activity = activity or current_activity()
     why = "timed out"
     if silence is not None and current_limit().typed is None and seconds_left():
         why += f" after {lasting(timedelta(seconds=silence))} of silence"
-    if activity.waiting_for and activity.waiting_for not in what:
+    if activity.waiting_for and not fix and activity.waiting_for not in what:
         why += f" while waiting for {activity.waiting_for}"
     if tally := activity.slowest:
         why += f"; {tally.says}"
     hint = more_time(tally.seconds_to_go if tally else None)
     if fix:
-        hint = fix + f", or {hint}"
-    return TimedOut(what, why, hint)
+        hint = fix + f"; or {hint}"
+    return TimedOut(what, why, hint, fix=fix)
 
 
 def more_time(seconds_to_go: float | None = None) -> str:

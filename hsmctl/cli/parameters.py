@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, TypeVar, cast
 import click
 from click.core import ParameterSource
 
+from hsmctl.base.time_limit import OVERALL_SECONDS
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 
@@ -120,13 +121,19 @@ def program_words(ctx: click.Context) -> tuple[str, ...]:
     return tuple(ctx.meta.get(_PROGRAM_LINE, ()))
 
 
+USUAL_LIMIT = f"{OVERALL_SECONDS / 3600:g}h"
+
+
+def default_limit(overall: str = USUAL_LIMIT) -> str:
+    """Return what a help text says about the time limit without --timeout."""
+    return f"while answers arrive, at most {overall}"
+
+
 class TimeLimit(Rare):
     """The option --timeout of a command that watches the time itself; it gets the seconds as `deadline`."""
 
 
-def timeout_option(
-    default: str | None, says: str = "Time limit.", *, show_default: bool | str = True
-) -> Callable[[F], F]:
+def timeout_option(default: str | None = None, says: str = "Time limit.") -> Callable[[F], F]:
     """Add the option --timeout, whose old name is --deadline."""
     return click.option(
         "--timeout",
@@ -135,8 +142,7 @@ def timeout_option(
         cls=TimeLimit,
         type=Seconds(),
         default=default,
-        show_default=show_default,
-        help=says,
+        help=f"{says} Default: {default or default_limit()}.",
     )
 
 

@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from hsmctl.token.rules.replica import Replica
 
 T = TypeVar("T")
-_NAME_LOOKUP_SECONDS = 30.0
-"""Default time limit, in seconds, for finding a cluster by its name."""
 ALL = "all"
 """Means every region."""
 Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
@@ -75,8 +73,6 @@ class Session:
     """Whether log records are written to the standard error of this run."""
     hand_over: Callable[[Plan], None] | None = None
     """Receives a plan instead of it being confirmed and run here."""
-    time_limit: float | None = None
-    """The command's --timeout in seconds, if it has one."""
     reads_once: bool = False
     """Whether the command ends after one answer, so that it need not ask AWS the same twice."""
     passphrase_option: str = ""
@@ -290,7 +286,7 @@ class Session:
         origin = Origin(environment=environment or own_environment, account=None, region=None)
         return self.out.answer(view, document, origin, self.without_context.clock.now(), warnings, code)
 
-    def cluster_id(self, text: str, seconds: float | None = None) -> str:
+    def cluster_id(self, text: str) -> str:
         """Return the id of a cluster given by id or name; only a name needs a request to AWS.
 
         Raises:
@@ -302,15 +298,13 @@ class Session:
 
         if is_id(text):
             return text
-        clock = self.connection.clock
-        deadline = clock.monotonic() + (seconds or _NAME_LOOKUP_SECONDS)
-        return called(text, within(self.account().clusters, "AWS", clock=clock, deadline=deadline)).cluster_id
+        return called(text, within(self.account().clusters, "AWS", clock=self.connection.clock)).cluster_id
 
-    def trailing_cluster(self, names: Sequence[str], seconds: float | None = None) -> str | None:
+    def trailing_cluster(self, names: Sequence[str], _seconds: float = 0.0) -> str | None:
         """Return the id of the cluster, if the names that a command takes can be read as `NAME CLUSTER`."""
         if len(names) == 2:
             with suppress(HsmctlError):
-                return self.cluster_id(names[1], seconds)
+                return self.cluster_id(names[1])
         return None
 
     def place(self, name: str) -> str:
@@ -380,10 +374,7 @@ class Session:
         """Return the connection for these settings."""
         if self.connect is not None:
             return self.connect(settings, self.ask)
-        seconds_left = None
-        if self.time_limit is not None:
-            seconds_left = max(0.0, self.time_limit - self.age())
-        return Connection(settings, self.ask, time_limit=seconds_left)
+        return Connection(settings, self.ask)
 
     def ask(self, prompt: Prompt) -> Secret:
         """Read the passphrase of a key file from the file that was typed for it; ask for any other secret.

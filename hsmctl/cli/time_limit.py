@@ -5,26 +5,26 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Concatenate, ParamSpec, cast
+from typing import Concatenate, ParamSpec
 
 from hsmctl.base.alarm import alarm, time_limit_error
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
 
 P = ParamSpec("P")
 
 
-def time_limited(default: str) -> Callable[[Callable[Concatenate[Session, P], int]], Callable[..., int]]:
+def time_limited(_former_default: str = "") -> Callable[[Callable[Concatenate[Session, P], int]], Callable[..., int]]:
     """Add the option --timeout to a command, and end the command by it."""
 
     def add(function: Callable[Concatenate[Session, P], int]) -> Callable[..., int]:
         @functools.wraps(function)
         def call(session: Session, /, *values: P.args, **named: P.kwargs) -> int:
-            limit = cast("float", named.pop("deadline"))
-            with ended_after(limit - session.age()):
+            with ended_after(seconds_left()):
                 return function(session, *values, **named)
 
-        return timeout_option(default)(call)
+        return timeout_option()(call)
 
     return add
 

@@ -19,22 +19,22 @@ import click
 from click.core import ParameterSource
 
 from hsmctl.aws.mfa_codes import MFA_CODES
-from hsmctl.base import time_limit as limits
 from hsmctl.base.alarm import stopped_after
 from hsmctl.base.command import PROGRAM_FOLLOWS, Command, OptionValue
 from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.base.progress import followed
-from hsmctl.base.time_limit import limited_by
+from hsmctl.base.time_limit import TimeLimit, current_limit, limited_by
 from hsmctl.cli.command_files import checked_files
 from hsmctl.cli.output import USUAL, VERDICTS, Format
 from hsmctl.cli.parameters import (
     CLUSTER_NAME,
+    USUAL_LIMIT,
     Completed,
     ProgramLine,
     Rare,
-    TimeLimit,
     accept_cluster_id,
     current_names,
+    default_limit,
     has_option,
     is_rare,
     named_for_help,
@@ -244,7 +244,7 @@ def verb(
     *examples: str,
     checks: bool = False,
     formats: Sequence[Format] = (),
-    limit: str = "5m",
+    limit: str = USUAL_LIMIT,
     repeats: bool = False,
     chooses_context: bool = False,
     aliases: Sequence[str] = (),
@@ -253,8 +253,8 @@ def verb(
     """Make a function a command of this name.
 
     `checks` says that it gives a verdict, which `-o nagios` needs; `formats` are those it has beside the usual ones.
-    `limit` is the time after which it is ended, unless it has `timeout_option` or `@changes`; empty for none. A command
-    that `repeats` asks AWS again and again, and its own time limit counts for each round.
+    `limit` is its overall limit without --timeout, unless it has `timeout_option` or `@changes`; empty for none.
+    A command that `repeats` asks AWS again and again, and its own time limit counts for each round.
     For a command that `chooses_context`, no connection is made in advance; it asks for MFA codes itself.
     `aliases` are other names of the command. Only --help-all of its noun describes a command that is `rare`.
     An option of the command replaces a shared option of the same name.
@@ -266,8 +266,10 @@ def verb(
             session = click.get_current_context().ensure_object(Session)
             session.begin(may_check=checks)
             session.reads_once = session.hand_over is None and not repeats
-            if not repeats and any(isinstance(parameter, TimeLimit) for parameter in command.params):
-                session.time_limit = cast("float | None", named["deadline"])
+            time_limit = _time_limit(session, named, usual_limit, repeats=repeats)
+            watches_time = "deadline" in named
+            if watches_time and not any(option.name == "deadline" and option.default for option in command.params):
+                del named["deadline"]
             context = click.get_current_context()
             if context.get_parameter_source("admin") is click.core.ParameterSource.DEFAULT:
                 session.default_admin = str(named["admin"])
@@ -278,10 +280,10 @@ def verb(
             progress: AbstractContextManager[None] = nullcontext()
             if not is_quiet:
                 progress = session.out.progress(context.command_path.partition(" ")[2])
-            with limited_by(_time_limit(session, named, usual_limit, repeats=repeats)), _followed(repeats=repeats):
-                if (repeats or session.time_limit is not None) and not chooses_context:
+            with limited_by(time_limit), _followed(repeats=repeats):
+                if (repeats or watches_time) and not chooses_context:
                     _ask_for_mfa(session, command.params, named)
-                with _whole_limit(session, usual_limit), checked_files(context, session), progress:
+                with _whole_limit(usual_limit), checked_files(context, session), progress:
                     _name_clusters(session, context.meta[_PARSED], named)
                     return function(session, *values, **named)
 
@@ -298,7 +300,7 @@ def verb(
             usual_limit = getattr(function, "usual_limit", limit)
         if usual_limit:
             command.params.append(
-                _shared_option("--timeout", type=Seconds(), says=f"Time limit. Default: {usual_limit}.")
+                _shared_option("--timeout", type=Seconds(), says=f"Time limit. Default: {default_limit(usual_limit)}.")
             )
         command.params.append(HELP_ALL)
         command.examples = examples
@@ -309,15 +311,15 @@ def verb(
     return declare
 
 
-def _time_limit(session: Session, named: Mapping[str, Any], usual_limit: str, *, repeats: bool) -> limits.TimeLimit:
+def _time_limit(session: Session, named: Mapping[str, Any], usual_limit: str, *, repeats: bool) -> TimeLimit:
     """Return the time limit of the running command. In one that repeats, each round has the whole limit."""
-    limit = limits.TimeLimit()
+    limit = TimeLimit()
     if "timeout" in session.typed:
         limit.typed = cast("float", session.typed["timeout"])
     elif "deadline" in named and typed("deadline"):
         limit.typed = named["deadline"]
-    if usual_limit == LONG:
-        limit.overall = Seconds().convert(LONG, None, None)
+    if usual_limit:
+        limit.overall = Seconds().convert(usual_limit, None, None)
     if not repeats:
         limit.age = session.age
     return limit
@@ -330,11 +332,10 @@ def _followed(*, repeats: bool) -> AbstractContextManager[object]:
     return followed()
 
 
-def _whole_limit(session: Session, usual_limit: str) -> AbstractContextManager[None]:
+def _whole_limit(usual_limit: str) -> AbstractContextManager[None]:
     if not usual_limit:
         return nullcontext()
-    seconds = Seconds().convert(session.typed.get("timeout", usual_limit), None, None)
-    return stopped_after(seconds - session.age())
+    return stopped_after(current_limit().left)
 
 
 def _ask_for_mfa(session: Session, parameters: Sequence[click.Parameter], named: dict[str, Any]) -> None:
@@ -349,7 +350,7 @@ def _name_clusters(session: Session, parameters: Sequence[click.Parameter], name
     """Replace the name of a cluster by its id; a snapshot contains only ids."""
     for name in (parameter.name for parameter in parameters if parameter.type is CLUSTER_NAME):
         if name and named[name] is not None and not named.get("from_snapshot"):
-            named[name] = session.cluster_id(named[name], named.get("deadline"))
+            named[name] = session.cluster_id(named[name])
             if name == "cluster":
                 session.out.cluster = named[name]
 

@@ -10,7 +10,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmSt
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.base.polling import Wait, until
 from hsmctl.base.text_format import counted
 from hsmctl.change.operations import Runner
@@ -63,7 +63,6 @@ _SDK_WARNING = (
     "every client that connected in the last 7 days needs SDK 5.9 or newer, and 5.13 to verify ECDSA; "
     "hsmctl reads only the hosts of the context, and not the libraries inside applications"
 )
-_CLIENT_SECONDS = 60.0
 
 
 # The state of a restored cluster before its first HSM is UNCONFIRMED, so all three are accepted.
@@ -256,7 +255,7 @@ class Clusters(Service):
         """Check that each client host of the cluster can connect to HSMs of this type."""
         clients = self.connection.clients
         hosts = self.connection.host_names(cluster, clients.names())
-        states = dict(each_within(hosts, clients.look, clock=self.clock, seconds=_CLIENT_SECONDS))
+        states = dict(each(hosts, clients.look, clock=self.clock))
         owners = ownership(self.account.described(), self.connection.operations.all())
         for host in hosts:
             state = states[host]

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
@@ -18,12 +18,12 @@ from hsmctl.state.rules.observation import Subject, Topic
 class KeyAvailability(Service):
     """With its key availability check, a client creates and uses only keys that two HSMs have."""
 
-    def check(self, cluster: Cluster, seconds: float) -> None:
+    def check(self, cluster: Cluster) -> None:
         """Read the client hosts of a cluster with one HSM; what is known of one that does not answer stays."""
         if has_single_hsm(cluster):
             clients = self.connection.clients
             hosts = self.connection.host_names(cluster, clients.names())
-            outcomes = each_within(hosts, clients.look, clock=self.clock, seconds=seconds)
+            outcomes = each(hosts, clients.look, clock=self.clock)
             self.remember(cluster, [outcome.value for _, outcome in outcomes if isinstance(outcome, Ok)])
 
     def remember(self, cluster: Cluster, states: Iterable[ClientState]) -> None:

@@ -22,6 +22,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.host.host_choice import HostSearch
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
@@ -54,8 +55,6 @@ cat -- "${own:-${CLOUDHSM_CONFIG_FILENAME:-$folder/cloudhsm-pkcs11.cfg}}"
 """Prints all in one round trip. Last is the library's file: the token's own, the environment's, or the usual one."""
 _VALID_SECONDS = 10.0
 """How long a passed check counts. One command logs in several times, and a host can be switched while the UI runs."""
-_ASK_SECONDS = 15.0
-"""Time limit for asking which cluster an entry without `cluster` serves."""
 _NO_FILE = "run configure-pkcs11 there, or check config_folder of this client"
 _NO_LIBRARY = "install AWS's package cloudhsm-pkcs11 there, or correct the setting module"
 
@@ -115,7 +114,7 @@ class LibraryCheck:
     def may_serve(self, replica: Replica) -> bool:
         """Return False if the library is known not to be configured for the cluster; a login finds other faults."""
         try:
-            self.check(replica, self._clock.monotonic() + _ASK_SECONDS)
+            self.check(replica, end_of_limit(self._clock))
         except Unreachable as error:
             return not isinstance(error, NotServing)
         return True

@@ -12,7 +12,7 @@ from hsmctl.aws.errors import translated
 from hsmctl.base.command import AwsCommand, Blank, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import counted, some
 from hsmctl.change.operation_run import Run
@@ -27,7 +27,6 @@ from hsmctl.initialization.rules.up_steps import planned_cluster
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 from hsmctl.password.places import sources_by_user
 
-_HOST_SECONDS = 20.0
 _GONE_BACKUPS = (BackupState.DELETED, BackupState.PENDING_DELETION)
 
 
@@ -139,7 +138,7 @@ class Leftovers(Service):
         others = other_clusters(cluster, self.account.described())
         owners = last_owners(self.connection.operations.all(), cluster.region)
         owners.update({address: other.cluster_id for other in others for address in hsm_addresses(other)})
-        outcomes = dict(each_within(names, clients.look, clock=self.clock, seconds=_HOST_SECONDS))
+        outcomes = dict(each(names, clients.look, clock=self.clock))
         for name in names:
             outcome = outcomes[name]
             if isinstance(outcome, Failed):

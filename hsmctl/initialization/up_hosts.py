@@ -11,7 +11,7 @@ from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.command import Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.base.settings.hints import HOST, NAME, set_client
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.operation import Operation
@@ -33,7 +33,6 @@ from hsmctl.initialization.rules.host_use import (
 from hsmctl.initialization.rules.up_steps import has_addresses, needs_signature
 
 SWITCH_CLIENT = "--switch-client"
-_LOOK_SECONDS = 120.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,7 +88,7 @@ class UpHosts(Service):
         """
         first_name = self.use(CliActivation).host(cluster)
         names = self.connection.host_names(cluster)
-        outcomes = dict(each_within(names, self.connection.clients.look, clock=self.clock, seconds=_LOOK_SECONDS))
+        outcomes = dict(each(names, self.connection.clients.look, clock=self.clock))
         switched_names: Sequence[str] = ()
         if may_switch:
             switched_names = (first_name, *self._listed_names(cluster))

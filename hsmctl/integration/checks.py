@@ -28,7 +28,7 @@ class IntegrationChecks(Service):
         """Check the named integrations, or all; raises Conflict if it is certain that a named one does not exist."""
         clock = self.clock
         deadline = clock.monotonic() + seconds
-        listing = self.use(IntegrationRecords).list(hosts, seconds=seconds / 3)
+        listing = self.use(IntegrationRecords).list(hosts)
         chosen = {str(one): one for one in listing.integrations if not names or one.name in names}
         if not listing.unread and (missing := set(names) - {one.name for one in chosen.values()}):
             raise Conflict(

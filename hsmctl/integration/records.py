@@ -27,11 +27,11 @@ class IntegrationListing:
 class IntegrationRecords(Service):
     """The integrations on the client hosts of a context."""
 
-    def list(self, hosts: Sequence[str] = (), *, seconds: float = 30.0) -> IntegrationListing:
+    def list(self, hosts: Sequence[str] = ()) -> IntegrationListing:
         """The integrations on these hosts, or on all."""
         names = tuple(dict.fromkeys(hosts)) or self._names()
         clock = self.clock
-        outcomes = dict(each(names, self._read, clock=clock, deadline=clock.monotonic() + seconds))
+        outcomes = dict(each(names, self._read, clock=clock))
         ordered = [(name, outcomes[name]) for name in names]
         return IntegrationListing(
             tuple(one for _, outcome in ordered if not isinstance(outcome, Failed) for one in outcome.value),

@@ -10,6 +10,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import Finding, FindingLevel
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cluster.parked import intended_size
 from hsmctl.connection import Connection
 from hsmctl.integration.io.shell_host import ServiceHost
@@ -59,7 +60,7 @@ class Surroundings:
         if not one.on_cloudhsm:
             return
         yield from selinux_findings(one, self.host.software())
-        ((_, outcome),) = self.connection.use(ClientChecks).check(cluster, [one.host], seconds=30.0)
+        ((_, outcome),) = self.connection.use(ClientChecks).check(cluster, [one.host], seconds=seconds_left())
         if isinstance(outcome, Failed):
             raise outcome.error
         found = {each.what: each for each in outcome.value if each.component == component}

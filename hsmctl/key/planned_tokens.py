@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 
 from hsmctl.base.errors import Conflict
+from hsmctl.base.time_limit import current_limit, seconds_left
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.uses import Uses
@@ -15,13 +16,12 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.replica import CLI_ADDRESS, Replica
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
-_STEP_SECONDS = 60.0
 _FIX = "resume it with the context and configuration with which it was started, or abandon it"
 
 
-def step_seconds(connection: Connection) -> float:
+def step_seconds(_: Connection) -> float:
     """Return the time limit of one step: the command's, if it has one."""
-    return connection.time_limit or _STEP_SECONDS
+    return current_limit().typed or seconds_left()
 
 
 def token_uses(step: Step, _: StepResults) -> Uses:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.storage import Journal
 from hsmctl.key.certificates import KeyCertificates
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
-
-_SECONDS = 60.0
-"""Time limit for one signature, including connection and login."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -35,12 +33,12 @@ class TokenAuthority:
             Unreachable: The token did not answer.
         """
         if not self.anchor:
-            self.anchor = self.certificates.certificate_of_key((self.replica,), self.key, seconds=_SECONDS)
+            self.anchor = self.certificates.certificate_of_key((self.replica,), self.key, seconds=seconds_left())
         return self.anchor
 
     def check(self) -> None:
         """Raise what `sign` would raise about the token, the key or the CA certificate."""
-        self.certificates.check_issuer((self.replica,), self.key, self.certificate(), seconds=_SECONDS)
+        self.certificates.check_issuer((self.replica,), self.key, self.certificate(), seconds=seconds_left())
 
     def sign(self, csr: str) -> str:
         """Issue the certificate for a CSR, PEM.
@@ -54,7 +52,7 @@ class TokenAuthority:
         """
         anchor = self.certificate()
         return self.certificates.issue_for_csr(
-            (self.replica,), self.key, csr, anchor, before=self._note, seconds=_SECONDS
+            (self.replica,), self.key, csr, anchor, before=self._note, seconds=seconds_left()
         )
 
     def _note(self, key: Key) -> None:

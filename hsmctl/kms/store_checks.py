@@ -12,7 +12,7 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Grade
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
@@ -23,9 +23,6 @@ from hsmctl.kms.io.network import AwsStoreNetwork
 from hsmctl.kms.rules import preflight
 from hsmctl.kms.rules.preflight import KmsUserFacts, StoreFacts
 from hsmctl.kms.rules.store import choose_store, store_command
-
-_SECONDS = 45.0
-"""Time limit for the facts of one cluster."""
 
 
 class StoreChecks(Service):
@@ -54,7 +51,7 @@ class StoreChecks(Service):
             "group": lambda: self.use(AwsStoreNetwork).group(cluster),
             "users": lambda: self._users(cluster, host),
         }
-        found = each_within(list(sources), lambda name: sources[name](), clock=self.clock, seconds=_SECONDS)
+        found = each(list(sources), lambda name: sources[name](), clock=self.clock)
         return StoreFacts(cluster=cluster, **dict(found))
 
     def of_store(self, store: KeyStore, host: str | None, *, zones: int = 2) -> tuple[Precondition, ...]:

@@ -11,6 +11,7 @@ from itertools import groupby
 from hsmctl.aws.session import Caller
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import NeededObject, text
@@ -26,7 +27,6 @@ from hsmctl.net.rules.aws_query import (
 )
 from hsmctl.net.rules.missing_data import ACTIONS
 
-_DEFAULT_TIME_LIMIT = 60.0
 _SHARE_OF_TIME_LIMIT = 0.9
 """The time for a snapshot: this share of a command's time limit, so that what was read is still shown."""
 _OPTIONAL = (
@@ -78,7 +78,7 @@ class CollectedAnswers:
         self._account = connection.account
         self._clock = connection.clock
         self._reader = connection.use(AwsNetwork)
-        self._deadline = self._clock.monotonic() + _SHARE_OF_TIME_LIMIT * (connection.time_limit or _DEFAULT_TIME_LIMIT)
+        self._deadline = self._clock.monotonic() + _SHARE_OF_TIME_LIMIT * seconds_left()
         self._shared_answers = shared_answers
         self._answers: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
 

@@ -10,6 +10,7 @@ from itertools import chain
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
+from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.connection import Service
 from hsmctl.net.endpoints import split_client
 from hsmctl.net.explain import Inquiry
@@ -21,7 +22,6 @@ from hsmctl.net.rules.link_history import LinkHistory, link_history
 from hsmctl.net.rules.links import Link, peering_links, site_links
 from hsmctl.net.rules.locate import locate_client, locate_hsm
 
-_HISTORY_SECONDS = 15.0
 _HIDING_LINKS = (FindingCode.CROSS_ACCOUNT_OPAQUE, FindingCode.PERMISSION_GAP, FindingCode.CLOUDWAN_OPAQUE)
 
 
@@ -92,7 +92,7 @@ class LinkHistories(Service):
         def read_place(place: tuple[str, str]) -> dict[str, list[Sample]]:
             return metrics.samples(*place, tuple(links_by_place[place].values()))
 
-        deadline = self.clock.monotonic() + _HISTORY_SECONDS
+        deadline = deadline_for_extras(self.clock)
         by_link = {}
         failures = []
         for _, outcome in each(list(links_by_place), read_place, clock=self.clock, deadline=deadline):

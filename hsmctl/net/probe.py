@@ -28,9 +28,6 @@ from hsmctl.state.rules.observation import RECENT
 if TYPE_CHECKING:
     from hsmctl.net.io.probe import TlsProber
 
-CONNECT_SECONDS = 30.0
-"""Time limit for connecting to one client host, including jump hosts and logins."""
-
 
 class NetProbes(Service):
     """Active probes; they change nothing."""
@@ -134,7 +131,6 @@ class _HostConnection:
     def __init__(self, connection: Connection, client: str, deadline: float) -> None:
         self._hosts = connection.hosts
         self._client = client
-        self._clock = connection.clock
         self._deadline = deadline
         self._lock = threading.Lock()
         self._outcome: Outcome[ClientHost] | None = None
@@ -144,9 +140,8 @@ class _HostConnection:
         """Return the connected client host; a failed connection is not tried again."""
         with self._lock:
             if self._outcome is None:
-                connect_deadline = min(self._deadline, self._clock.monotonic() + CONNECT_SECONDS)
                 try:
-                    self._outcome = Ok(self._hosts.connect(self._client, connect_deadline, extendable=True))
+                    self._outcome = Ok(self._hosts.connect(self._client, self._deadline, extendable=True))
                 except HsmctlError as error:
                     self._outcome = Failed(error)
         if isinstance(self._outcome, Failed):

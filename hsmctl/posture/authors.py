@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Service
 from hsmctl.posture.io.iam import iam_trail
 from hsmctl.posture.rules.snapshot import ObjectKind, PostureSnapshot
@@ -13,7 +14,6 @@ from hsmctl.posture.rules.snapshot_change import ChangeWord, SnapshotChange
 from hsmctl.status.rules.timeline import TimelineEvent
 from hsmctl.status.timeline import HISTORY, Timelines
 
-_SECONDS = 20.0
 _MOST_PRINCIPALS = 20
 """Each takes a request, and CloudTrail allows two a second."""
 
@@ -40,7 +40,7 @@ class ChangeAuthors(Service):
         unread: list[str] = []
         for cluster_id in clusters:
             try:
-                found = self.use(Timelines).collect(cluster_id, since, until, _SECONDS)
+                found = self.use(Timelines).collect(cluster_id, since, until, seconds_left())
             except HsmctlError as error:
                 unread.append(f"timeline of {cluster_id}: {error}")
                 continue

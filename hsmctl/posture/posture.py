@@ -19,6 +19,7 @@ from hsmctl.base.fanout import each
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.hints import set_client, set_token_cluster
 from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import deadline_for_extras, seconds_left
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
@@ -69,10 +70,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_scope import KeyScope
 
-_REGION_SECONDS = 15.0
 _SHARE_FOR_KEYS = 0.9
 """The part of the remaining time in which keys are listed, so that those listed by then are still judged."""
-_CLIENT_SECONDS = 20.0
 _SHARE_FOR_STATUS = 0.5
 """The part of the time limit for the status of the clusters, which comes first."""
 _ACCOUNT = "the account"
@@ -86,7 +85,7 @@ class PostureOptions:
     """Clusters; empty for those of the context."""
     rules: Sequence[str] = ()
     """Rules; empty for all."""
-    seconds: float = 60.0
+    seconds: float = field(default_factory=seconds_left)
     """Time limit; what is missing then is unknown."""
 
 
@@ -248,7 +247,7 @@ class PostureChecks(Service):
             "weak_hash": lambda: CertificateChecker().weak_hash(cluster.certificates.cluster or ""),
             "audit_log": lambda: self.use(AwsAccountRecords).audit_log(cluster.cluster_id),
             "keys": lambda: self._check_keys(cluster, until),
-            "clients": lambda: dict(self.use(ClientChecks).check(cluster, (), seconds=_CLIENT_SECONDS)),
+            "clients": lambda: dict(self.use(ClientChecks).check(cluster, (), seconds=seconds_left())),
             "audit_entries": lambda: self._audit_entries(cluster.cluster_id),
         }
 
@@ -298,7 +297,7 @@ class PostureChecks(Service):
             others,
             lambda region: self.aws.plane_in(region, 1).backups(),
             clock=self.clock,
-            deadline=self.clock.monotonic() + _REGION_SECONDS,
+            deadline=deadline_for_extras(self.clock),
         ):
             if isinstance(outcome, Ok):
                 read.append(region)

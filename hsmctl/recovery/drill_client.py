@@ -32,9 +32,6 @@ from hsmctl.recovery.rules.interim import InterimEvidence, log_period
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
 from hsmctl.sync.key_listing import KeyListings
 
-_INTERIM_SECONDS = 300.0
-"""Time limit for each reading of the original cluster; the temporary one is billed meanwhile."""
-
 
 class DrillReader(Service):
     """The client hosts of a context, as a drill uses them."""
@@ -76,7 +73,7 @@ class DrillReader(Service):
 
         if manifest.taken_at <= backup_at:
             with suppress(HsmctlError):  # the logs decide alone, or the result says that it cannot tell
-                today = within(read_today, host, clock=self.clock, deadline=self.clock.monotonic() + _INTERIM_SECONDS)
+                today = within(read_today, host, clock=self.clock)
                 evidence = replace(evidence, today=(*today.users, *today.keys))
         return evidence
 
@@ -89,9 +86,7 @@ class DrillReader(Service):
         logs = {}
         failure = ""
         read = partial(audit.entries, cluster_id, since=since, until=until)
-        for hsm_id, outcome in each(
-            hsm_ids, read, clock=self.clock, deadline=self.clock.monotonic() + _INTERIM_SECONDS
-        ):
+        for hsm_id, outcome in each(hsm_ids, read, clock=self.clock):
             if isinstance(outcome, Failed):
                 failure = str(outcome.error)
             else:

@@ -13,7 +13,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.state.io.s3_bucket import Bucket, BucketObject
 from hsmctl.state.io.state_copy import StateCopy
 
@@ -27,7 +27,6 @@ _OFFLINE_HINT = "in an emergency tell your team, then: " + Command(
 )
 _INSISTING_TRIES = 4
 _BATCH = 200
-_BATCH_SECONDS = 120.0
 
 _logger = logging.getLogger("hsmctl.team")
 
@@ -77,7 +76,7 @@ class BucketAccess:
         for start in range(0, len(keys), _BATCH):
             batch = keys[start : start + _BATCH]
             found = {}
-            for key, outcome in each_within(batch, self.get, clock=self._clock, seconds=_BATCH_SECONDS):
+            for key, outcome in each(batch, self.get, clock=self._clock):
                 if isinstance(outcome, Failed):
                     raise outcome.error
                 if outcome.value:

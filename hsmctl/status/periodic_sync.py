@@ -9,6 +9,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings.hints import ADD_CLIENT
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection, Service, is_stored
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
@@ -17,10 +18,6 @@ from hsmctl.sync.check_sources import is_only_counted
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-
-CHECK_SECONDS = 180.0
-"""The time limit of one check, as that of `sync check`."""
-_LISTING_SECONDS = 30.0
 
 
 class PeriodicSyncChecks(Service):
@@ -34,19 +31,22 @@ class PeriodicSyncChecks(Service):
     def run_due(self, every: timedelta, until: float, only: Collection[str] | None = None) -> Iterator[str]:
         """Check the clusters that are due, until a monotonic time; yields why a check could not run."""
         try:
-            deadline = min(until, self.clock.monotonic() + _LISTING_SECONDS)
+            deadline = min(until, end_of_limit(self.clock))
             clusters = within(lambda: self._due_clusters(every, only), "CloudHSM", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
             yield f"no sync check: {error}"
             return
+        longest_check = 0.0
         for cluster in clusters:
-            if self.clock.monotonic() + CHECK_SECONDS > until:
+            if self.clock.monotonic() + longest_check >= until:
                 return  # the others are first next time
             self._attempts[cluster.cluster_id] = self.clock.now()
+            began = self.clock.monotonic()
             try:
-                yield from self._check(cluster)
+                yield from self._check(cluster, min(until, end_of_limit(self.clock)))
             except HsmctlError as error:
                 yield f"no sync check of {cluster.cluster_id}: {error}"
+            longest_check = max(longest_check, self.clock.monotonic() - began)
 
     def _due_clusters(self, every: timedelta, only: Collection[str] | None) -> list[Cluster]:
         """Return the clusters whose HSMs can differ and were not checked lately, the longest unchecked first."""
@@ -73,12 +73,11 @@ class PeriodicSyncChecks(Service):
         listed_at = min(check.at if check and check.at < now + every else long_ago for check in checks)
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
 
-    def _check(self, cluster: Cluster) -> Iterator[str]:
+    def _check(self, cluster: Cluster, deadline: float) -> Iterator[str]:
         """Check it as the users whose passwords are stored; yields which users of its settings that leaves out."""
         if not self.connection.host_names(cluster):
             raise UsageError("it has no client host", hint=ADD_CLIENT)
         named_users = self.connection.named_crypto_users(cluster.cluster_id)
-        deadline = self.clock.monotonic() + CHECK_SECONDS
         if not (named_users or self._needs_no_login(cluster, deadline)):
             hint = self.connection.use(PasswordPlaces).missing_login_hint(cluster.cluster_id)
             raise UsageError("it has no crypto user with a password", hint=hint)

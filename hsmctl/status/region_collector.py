@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from contextvars import copy_context
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import cached_property, partial
@@ -63,6 +64,7 @@ class RegionCollector:
         """The clusters of the last listing that succeeded."""
         self._new_reader = reader
         self._clock = clock
+        self._context = copy_context()  # with the time limit; requests for probes come on other threads
         self._every = every
         self._batch = batch
         self._changed = Condition()
@@ -112,7 +114,12 @@ class RegionCollector:
             self._changed.notify_all()
         if not self._running:
             self._running = True
-            Thread(target=self._run, name=f"collector {self.labels['region']}", daemon=True).start()
+            Thread(
+                target=self._context.copy().run,
+                args=(self._run,),
+                name=f"collector {self.labels['region']}",
+                daemon=True,
+            ).start()
 
     def _run(self) -> None:
         try:
@@ -205,6 +212,7 @@ class Pacing:
 
     def __init__(self, clock: Clock, rate: float) -> None:
         self._clock = clock
+        self._context = copy_context()  # with the time limit; requests for probes come on other threads
         self._gap = 1 / rate
         self._lock = Lock()
         self._free_at: dict[RequestQuota, float] = {}

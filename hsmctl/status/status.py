@@ -6,7 +6,7 @@ It changes nothing, uses no key, does not log in and does not connect to an HSM.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from functools import partial
 from typing import Any, NamedTuple
@@ -20,6 +20,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import each, within
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.settings.clients import client_host_names, has_client_host
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
@@ -63,7 +64,7 @@ class StatusOptions:
     """Whether to read users and policies through a client host too."""
     reach: bool = True
     """Whether to read the network configuration, if the context has clients."""
-    seconds: float = 20.0
+    seconds: float = field(default_factory=seconds_left)
     """Time limit; what is missing then is unknown."""
     timeout_hint: str = ""
     """The next step for what was late, if the caller knows how to wait longer."""
@@ -273,7 +274,7 @@ class StatusChecks(Service):
 
     def _current_memory(self, cluster: Cluster, options: StatusOptions) -> Memory:
         if options.host:
-            self.use(KeyAvailability).check(cluster, options.seconds / 2)
+            self.use(KeyAvailability).check(cluster)
         return self._memory(cluster.cluster_id)
 
     def _memory(self, cluster_id: str) -> Memory:

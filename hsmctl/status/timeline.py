@@ -12,6 +12,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, within
+from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.connection import Service
@@ -37,8 +38,6 @@ HISTORY = timedelta(days=90)
 RECENT = timedelta(minutes=30)
 """How far a plan looks back for changes by others."""
 
-_CLOUDTRAIL_SECONDS = 5.0
-"""How long a plan waits for CloudTrail."""
 
 _RECENT_EVENTS = "recent CloudTrail events"
 
@@ -113,7 +112,7 @@ class Timelines(Service):
         if plan.cluster_id is None or not plan.account:
             return plan
         read = partial(self._changes_by_others, plan.cluster_id)
-        deadline = self.clock.monotonic() + _CLOUDTRAIL_SECONDS
+        deadline = deadline_for_extras(self.clock)
         try:
             events = within(read, "CloudTrail", clock=self.clock, deadline=deadline)
             warnings = tuple(_warning(event, self.clock.now()) for event in events)

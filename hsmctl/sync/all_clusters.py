@@ -9,14 +9,14 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Service
 from hsmctl.sync.check_sources import choose_sources, plain_levels
 from hsmctl.sync.checks import KnownTarget, SyncChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.request import EACH_HSM, SyncRequest
+from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.sync.rules.result import SyncResult
-from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS, each_hsm_seconds
 
 _PART_FOR_READING = 0.95
 """The rest of the time limit lets a late check report what it has seen."""
@@ -35,8 +35,8 @@ ClusterOutcome = SyncResult | Skipped | HsmctlError
 class AllClusterChecks(Service):
     """Runs one sync check for each cluster of the context."""
 
-    def check(self, request: SyncRequest, age: float) -> dict[str, ClusterOutcome]:
-        """Check the clusters, and return their outcomes by id; `age` is the used part of the time limit, in seconds.
+    def check(self, request: SyncRequest) -> dict[str, ClusterOutcome]:
+        """Check the clusters, and return their outcomes by id.
 
         Raises:
             Conflict: there is no cluster to check, so that a job in the wrong region does not pass.
@@ -48,12 +48,7 @@ class AllClusterChecks(Service):
             for cluster in clusters:
                 if cluster.active_hsms and not self._why_skipped(cluster):
                     self.use(KeyListings).ask_passwords(cluster.cluster_id)
-        limit = EVIDENCE_SECONDS
-        if request.via == EACH_HSM:
-            limit = each_hsm_seconds(max(len(cluster.active_hsms) for cluster in clusters))
-        seconds = (request.seconds or limit) - age
-        self.connection.extend_time_limit(seconds)
-        deadline = self.clock.monotonic() + seconds
+        deadline = end_of_limit(self.clock)
         cluster_ids = sorted({*(cluster.cluster_id for cluster in clusters), *self.context.clusters})
         _ = self.connection.history, self.connection.console  # made now, so that all threads use the same
         outcomes: dict[str, ClusterOutcome] = {}

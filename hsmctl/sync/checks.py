@@ -17,6 +17,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.settings.hints import ADD_CLIENT, ADD_CRYPTO_USER, set_token_cluster
+from hsmctl.base.time_limit import current_limit, end_of_limit, seconds_left
 from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.rules.parking import Parking
 from hsmctl.connection import Connection, Service
@@ -48,7 +49,6 @@ from hsmctl.sync.rules.result import (
     with_requirements,
 )
 from hsmctl.sync.rules.situation import READING_FAILED
-from hsmctl.sync.rules.time_limits import EVIDENCE_SECONDS, comparison_seconds, each_hsm_seconds
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading, Replica
 
@@ -66,9 +66,6 @@ class Target(Protocol):
     @property
     def cluster_id(self) -> str | None:
         """Return the cluster that was named."""
-
-    def age(self) -> float:
-        """Return the seconds of the time limit that are used; if it stays 0, each source has the whole limit."""
 
     def cluster(self) -> Cluster:
         """Return the one cluster that is meant."""
@@ -91,10 +88,6 @@ class KnownTarget:
     def cluster_id(self) -> str | None:
         """Return the cluster's id, or None if the target is the context's tokens."""
         return self.known_cluster.cluster_id if self.known_cluster else None
-
-    def age(self) -> float:
-        """Return 0, so that each source has the whole time limit."""
-        return 0.0
 
     def cluster(self) -> Cluster:
         """Return the known cluster, else the only one."""
@@ -141,38 +134,34 @@ class SyncChecks(Service):
         if sources.levels:
             listed_keys = Requirements(listed_keys=requirements.listed_keys)
             result = self._with_clusters(
-                result, target.clusters, target, replace(request, requirements=listed_keys), sources.levels
+                result, target.clusters, replace(request, requirements=listed_keys), sources.levels
             )
         elif tokens := tokens_to_count(replicas, requirements.copies):
-            result = self._with_hsms_counted(result, tokens, target, request)
+            result = self._with_hsms_counted(result, tokens, request)
         return with_requirements(result, requirements)
 
     def compare(
         self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object] = lambda _: None
     ) -> ComparisonResult:
         """Compare HSMs or tokens over PKCS#11. Time at a password prompt does not count."""
-        began = self.clock.monotonic() - target.age()
+        deadline = self._end(request)
         sources = choose_sources(self.context, request, target.cluster_id)
         replicas = within(
             lambda: target.replicas(request.names, all_tokens=sources.all_tokens),
             "AWS",
             clock=self.clock,
-            deadline=began + (request.seconds or request.shortest_seconds),
+            deadline=deadline,
         )
         self._check_can_count(tokens_to_count(replicas, request.requirements.copies))
         nonce = self.nonce(request)
         on_progress(replicas)
-        limit = request.seconds or max(request.shortest_seconds, comparison_seconds(len(replicas), deep=request.deep))
-        if request.seconds is None and all(replica.cluster_id and not replica.is_single_hsm for replica in replicas):
-            limit = max(limit, EVIDENCE_SECONDS)  # each is read through a client host, and as several users
-        self._extend_time_limit(request, limit)
         memory = Memory()
         if cluster_id := only_cluster(replicas):
             memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
         report = self.use(ReplicaChecks).check(
             replicas,
             memory,
-            seconds=max(0.0, began + limit - self.clock.monotonic()),
+            seconds=max(0.0, deadline - self.clock.monotonic()),
             nonce=nonce,
             on_reading=on_progress,
             every_hsm=not request.names,
@@ -254,30 +243,23 @@ class SyncChecks(Service):
     def _parking(self, cluster: Cluster, deadline: float | None) -> Parking | None:
         if cluster.active_hsms:
             return None
-        until = deadline or self.clock.monotonic() + EVIDENCE_SECONDS
-        return within(lambda: self.use(ParkedClusters).parking(cluster), "AWS", clock=self.clock, deadline=until)
+        return within(lambda: self.use(ParkedClusters).parking(cluster), "AWS", clock=self.clock, deadline=deadline)
 
     def _check_evidence(self, target: Target, request: SyncRequest, levels: frozenset[EvidenceLevel]) -> EvidenceResult:
-        """Check a cluster by its evidence. Without --timeout, leave time to type a password and to list many keys."""
-        deadline = self._deadline(target, request)
+        """Check a cluster by its evidence. Without --timeout it runs on this thread, where a password can be typed."""
+        deadline = self._deadline(request)
         if deadline is None:
-            with alarm(EVIDENCE_SECONDS, time_limit_error):
-                cluster = target.cluster()  # within the shortest limit, so that a silent AWS is reported soon
-                self._extend_time_limit(request, EVIDENCE_SECONDS)
-                return self._cluster_result(cluster, levels, request.client, request.requirements, None)
+            with alarm(seconds_left(), time_limit_error):
+                return self._cluster_result(target.cluster(), levels, request.client, request.requirements, None)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         return self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
 
     def _check_each_hsm(self, target: Target, request: SyncRequest, sources: Sources) -> SyncResult:
         """Compare the HSMs one by one; if that fails, check the evidence of the whole cluster."""
-        began = self.clock.monotonic() - target.age()
-        deadline = began + (request.seconds or EVIDENCE_SECONDS)
-        self._extend_time_limit(request, EVIDENCE_SECONDS)
+        deadline = self._end(request)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         if self._parking(cluster, deadline):
             return self._check_evidence(target, request, sources.levels)
-        deadline = began + (request.seconds or each_hsm_seconds(len(cluster.active_hsms)))
-        self._extend_time_limit(request, deadline - began)
         try:
             seconds = (deadline - self.clock.monotonic()) * _PART_FOR_HSMS
             result = self.read_each_hsm(cluster, request.client, seconds=seconds, may_prompt=True)
@@ -306,14 +288,13 @@ class SyncChecks(Service):
                 raise UsageError("--min-copies cannot count HSMs", f"{why}, and no client host serves it", ADD_CLIENT)
 
     def _with_hsms_counted(
-        self, result: ComparisonResult, tokens: Sequence[Replica], target: Target, request: SyncRequest
+        self, result: ComparisonResult, tokens: Sequence[Replica], request: SyncRequest
     ) -> ComparisonResult:
         """Add the evidence that shows on how many HSMs the keys of these tokens are."""
         cluster_ids = dict.fromkeys(token.cluster_id for token in tokens)
         result = self._with_clusters(
             result,
             lambda: [self.account.anywhere(cluster_id) for cluster_id in cluster_ids],
-            target,
             replace(request, requirements=Requirements()),
             frozenset(EvidenceLevel),
         )
@@ -326,17 +307,14 @@ class SyncChecks(Service):
         self,
         result: ComparisonResult,
         find_clusters: Callable[[], Sequence[Cluster]],
-        target: Target,
         request: SyncRequest,
         levels: frozenset[EvidenceLevel],
     ) -> ComparisonResult:
         """Add the evidence of the clusters behind the tokens, as far as it can be read."""
-        deadline = self._deadline(target, request)
-        aws_deadline = deadline or self.clock.monotonic() + EVIDENCE_SECONDS
-        self._extend_time_limit(request, EVIDENCE_SECONDS)
+        deadline = self._deadline(request)
         clusters = []
         try:
-            for cluster in within(find_clusters, "AWS", clock=self.clock, deadline=aws_deadline):
+            for cluster in within(find_clusters, "AWS", clock=self.clock, deadline=deadline):
                 cluster_result = self._cluster_result(cluster, levels, request.client, request.requirements, deadline)
                 clusters.append(cluster_result)
         except HsmctlError as error:
@@ -363,16 +341,17 @@ class SyncChecks(Service):
             result = replace(result, report=offer_counting(result.report, section))
         return result
 
-    def _extend_time_limit(self, request: SyncRequest, seconds: float) -> None:
-        """Give a command without --timeout more time; it starts with the shortest limit, too short for a check."""
+    def _end(self, request: SyncRequest) -> float:
+        """Return the monotonic time at which a check that begins now must end."""
         if request.seconds is None:
-            self.connection.extend_time_limit(seconds)
+            return end_of_limit(self.clock)
+        return self.clock.monotonic() + request.seconds
 
-    def _deadline(self, target: Target, request: SyncRequest) -> float | None:
-        """Return the monotonic time by which the evidence must be read; None for a command without a time limit."""
-        if request.seconds is None and not request.in_background:
+    def _deadline(self, request: SyncRequest) -> float | None:
+        """Return the monotonic time by which the evidence must be read; None if an alarm ends the check instead."""
+        if request.seconds is None and current_limit().typed is None and not request.in_background:
             return None
-        return self.clock.monotonic() + (request.seconds or EVIDENCE_SECONDS) - target.age()
+        return self._end(request)
 
     def _remember_comparison(self, result: ComparisonResult, memory: Memory) -> None:
         """Store the joined verdict, unless no replica was read."""

@@ -19,6 +19,7 @@ from hsmctl.base.errors import Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.clients import has_client_host
+from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.operation import Operation, OperationState, operations
 from hsmctl.cluster.io.audit_log import AwsAuditLog, readable_logs
 from hsmctl.cluster.rules.audit_log import AuditEntry
@@ -67,8 +68,6 @@ if TYPE_CHECKING:
 _logger = logging.getLogger(__name__)
 _LOG_PERIOD = timedelta(hours=24)
 """The period in which audit logs are searched for changes that an HSM missed."""
-_LOG_SECONDS = 20.0
-"""The time limit for the audit logs; the check does without those that are later."""
 _METRICS = (KEY_METRIC, USER_METRIC)
 _TYPE_WITHOUT_MTLS = "hsm1.medium"
 _SOURCES = {EvidenceLevel.CONTROL: "CloudWatch", EvidenceLevel.HOST: "the client host"}
@@ -169,7 +168,9 @@ class EvidenceChecks(Service):
         def is_busy() -> bool:
             read = partial(metrics.samples, KEY_METRIC, evidence.active)
             try:
-                samples = within(read, "CloudWatch", clock=self.clock, deadline=self._deadline_for_extras(deadline))
+                samples = within(
+                    read, "CloudWatch", clock=self.clock, deadline=deadline_for_extras(self.clock, deadline)
+                )
             except HsmctlError:  # the counts' own part of the check reports it
                 return False
             return keeps_changing(samples.values())
@@ -254,7 +255,7 @@ class EvidenceChecks(Service):
         if not problems:
             return []
         backups: Sequence[Backup] = ()
-        until = self._deadline_for_extras(deadline)
+        until = deadline_for_extras(self.clock, deadline)
         try:
             backups = within(lambda: self.plane.backups(cluster.cluster_id), "AWS", clock=self.clock, deadline=until)
         except HsmctlError as error:
@@ -280,7 +281,7 @@ class EvidenceChecks(Service):
     def _logging_hsm_ids(self, evidence: ClusterEvidence, deadline: float | None) -> set[str]:
         """Return the HSMs that can have logged the creation of a new key, including those that have just left."""
         list_streams = partial(self.use(AwsAuditLog).streams, evidence.cluster_id, self.clock.now() - SETTLED)
-        until = self._deadline_for_extras(deadline)
+        until = deadline_for_extras(self.clock, deadline)
         hsm_ids = set(evidence.active)
         try:
             hsm_ids.update(within(list_streams, "CloudWatch Logs", clock=self.clock, deadline=until))
@@ -353,17 +354,12 @@ class EvidenceChecks(Service):
         now = self.clock.now()
         return self._logs_between(evidence.cluster_id, hsm_ids, now - period, now, deadline)
 
-    def _deadline_for_extras(self, deadline: float | None) -> float:
-        """Return the deadline for something that the check can do without."""
-        until = self.clock.monotonic() + _LOG_SECONDS
-        if deadline:
-            return min(until, (self.clock.monotonic() + deadline) / 2)
-        return until
-
     def _logs_between(
         self, cluster_id: str, hsm_ids: Sequence[str], start: datetime, end: datetime, deadline: float | None
     ) -> Mapping[str, Sequence[AuditEntry]]:
-        return readable_logs(self.connection, cluster_id, hsm_ids, start, end, self._deadline_for_extras(deadline))
+        return readable_logs(
+            self.connection, cluster_id, hsm_ids, start, end, deadline_for_extras(self.clock, deadline)
+        )
 
     def check_policies(self, cluster: Cluster) -> CoverageReport:
         """Judge users and policies without asking for a password, and store their problems for the other commands."""

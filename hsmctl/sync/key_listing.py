@@ -18,6 +18,7 @@ from hsmctl.aws.metrics import Samples
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, late, within
+from hsmctl.base.time_limit import end_of_limit, patience
 from hsmctl.cluster.io.audit_log import readable_logs
 from hsmctl.cluster.rules.count_gaps import latest, recent
 from hsmctl.connection import Service, is_stored
@@ -40,13 +41,8 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
 _logger = logging.getLogger(__name__)
-_COUNT_SECONDS = 5.0
-"""How long a finished listing waits for AWS's count."""
-_SECOND_TRY_SECONDS = 20.0
-"""For a listing without the availability check: a client that ignores the setting would take another 87 s."""
 _AT_ONCE = 4
 """Users that list at the same time; sshd allows ten sessions on a connection (MaxSessions)."""
-_NO_LIMIT_SECONDS = 86_400.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,9 +179,8 @@ class KeyListings(Service):
                 except KeyUnavailable as refusal:
                     return self._read_despite(refusal, console, read, wait)
 
-        until = deadline or self.clock.monotonic() + _NO_LIMIT_SECONDS
         try:
-            outcomes = dict(each(tuple(logins_by_user), list_keys, clock=self.clock, deadline=until))
+            outcomes = dict(each(tuple(logins_by_user), list_keys, clock=self.clock, deadline=deadline))
         finally:
             has_ended.set()
         listing = logins.left_out
@@ -239,8 +234,7 @@ class KeyListings(Service):
         return has_unlisted_key(logs, keys, listed_at)
 
     def _count_deadline(self, deadline: float | None) -> float:
-        until = self.clock.monotonic() + _COUNT_SECONDS
-        return min(until, deadline or until)
+        return min(self.clock.monotonic() + patience(), deadline or end_of_limit(self.clock))
 
     def _with_mfa_user(
         self, listing: ClusterKeyListing, cluster_id: str, name: str, *, is_wanted: bool
@@ -274,16 +268,9 @@ class KeyListings(Service):
         wait: CopyWait | None,
     ) -> _UserKeys:
         """Repeat a listing that the key availability check has refused; if that fails too, the refusal stands."""
-        deadline = self.clock.monotonic() + _SECOND_TRY_SECONDS
-        if wait:
-            wait = replace(wait, deadline=min(deadline, wait.deadline or deadline))
-
-        def read_without_check() -> _UserKeys:
+        try:
             with console.without_availability_check() as lenient_console:
                 return read(lenient_console, wait)
-
-        try:
-            return within(read_without_check, "key list", clock=self.clock, deadline=deadline)
         except HsmctlError as error:
             _logger.info("keys were not listed without the availability check: %s", error)
             raise refusal from error

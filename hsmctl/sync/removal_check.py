@@ -12,6 +12,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command, joined
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
@@ -52,8 +53,6 @@ from hsmctl.sync.rules.last_copy import (
 
 _logger = logging.getLogger(__name__)
 
-_SECONDS = 120.0
-"""The time limit of one listing, and of the reading of each HSM; safety checks are valid for five minutes."""
 _PAUSES = 3
 """For how many pauses of 15 seconds a key that may be new is awaited."""
 _BUSY_PAUSES = 60
@@ -202,7 +201,7 @@ class _Search:
             levels.add(EvidenceLevel.HOST)
         if self._lists_keys:
             levels.add(EvidenceLevel.LOGIN)
-        deadline = self._service.clock.monotonic() + _SECONDS
+        deadline = end_of_limit(self._service.clock)
         try:
             report = self._service.use(EvidenceChecks).check(cluster, frozenset(levels), deadline=deadline)
         except HsmctlError as error:
@@ -244,9 +243,9 @@ class _Search:
             )
         try:
             if Topic.USERS in topics and evidence.users is not None:
-                self._users_by_hsm = checks.users(self._cluster, seconds=_SECONDS)
+                self._users_by_hsm = checks.users(self._cluster, seconds=seconds_left())
             if Topic.KEYS in topics and not self._obstacle:
-                self._service.use(SyncChecks).read_each_hsm(self._cluster, seconds=_SECONDS)
+                self._service.use(SyncChecks).read_each_hsm(self._cluster, seconds=seconds_left())
         except HsmctlError as error:
             self._obstacle = joined(": ", (str(error), error.hint))
 

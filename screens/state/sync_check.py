@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 class CheckOptions(SyncRequest):
     """How a cluster is checked."""
 
-    shortest_seconds: float = 20.0
     in_background: bool = True
     once: bool = False
     """Whether later checks go back to the options from before."""

@@ -23,6 +23,7 @@ from hsmctl.aws.errors import CloudHsmRefusal, IamDenial, translated
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.secret import Secret
+from hsmctl.base.time_limit import TimeLimit, limited_by
 from hsmctl.lab.aws.protocol import Answer, AwsError, Call
 from hsmctl.lab.aws.router import Router
 
@@ -223,19 +224,12 @@ def test_a_silent_service_fails_within_the_time_limit(monkeypatch: pytest.Monkey
     monkeypatch.setattr(socket.socket, "settimeout", set_timeout)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
-        aws = Aws(region=REGION, endpoint_url=url, access_key_id=KEY_ID, secret_access_key=Secret("x"), time_limit=1.0)
+        aws = Aws(region=REGION, endpoint_url=url, access_key_id=KEY_ID, secret_access_key=Secret("x"))
         for read in (aws.plane.clusters, aws.plane.backups, aws.identity().caller):
-            with pytest.raises(Unreachable, match=r"Read timeout|timed out"):
+            with limited_by(TimeLimit(typed=1.0)), pytest.raises(Unreachable, match="timed out"):
                 read()
     assert max(waits) <= 1.0
     assert aws.requests <= 3, "there is no time for a second try"
-
-
-def test_a_time_limit_can_be_extended_but_not_shortened() -> None:
-    aws = Aws(region=REGION, access_key_id=KEY_ID, secret_access_key=Secret("x"), time_limit=1.0)
-    aws.extend_time_limit(180.0)
-    aws.extend_time_limit(5.0)
-    assert aws._left() > 170
 
 
 def test_a_dead_endpoint_is_unreachable() -> None:

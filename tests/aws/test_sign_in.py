@@ -11,7 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from hashlib import sha1
 from pathlib import Path
-from threading import Event
 
 import pytest
 from botocore.exceptions import ClientError
@@ -20,8 +19,10 @@ from support.aws.sign_in_stand_ins import ACCOUNT, DEVICE, PROXIED_HOST, self_si
 from hsmctl.aws.errors import translated
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.aws.session import Aws
+from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.secret import Secret
+from hsmctl.base.time_limit import TimeLimit, limited_by, seconds_left
 
 REGION = "eu-central-1"
 ROLE = f"role_arn = arn:aws:iam::{ACCOUNT}:role"
@@ -151,11 +152,17 @@ def test_an_emulator_without_an_endpoint_assumes_no_role_on_aws():
 
 
 def test_the_time_to_type_a_code_does_not_count_for_the_time_limit(server):
+    age = 0.0
+
     def slowly(_):
-        Event().wait(1.2)
+        nonlocal age
+        with alarm_paused():
+            age += 120.0
         return Secret("123456")
 
-    assert connect(server, "mfa", slowly, time_limit=1.0).plane.clusters() == ()
+    with limited_by(TimeLimit(typed=60.0, age=lambda: age)):
+        assert connect(server, "mfa", slowly).plane.clusters() == ()
+        assert seconds_left() == 60.0
 
 
 @pytest.mark.parametrize(("typed", "code", "assumed"), [(b"123456\n", 0, [("USER", "ops")]), (b"\x03", 130, [])])

@@ -13,10 +13,10 @@ from support.host.memory_clients import HangingConsoles
 from support.world import HSMS, World
 
 from hsmctl.app.root import root
+from hsmctl.base import time_limit
 from hsmctl.base.alarm import alarm, alarm_paused, stopped_after, time_limit_error
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.cli.time_limit import ended_after
-from hsmctl.sync import checks
 
 
 @pytest.mark.parametrize("words", [("user", "list"), ("quorum", "status"), ("quorum", "token"), ("mtls", "status")])
@@ -29,7 +29,7 @@ def test_a_client_host_that_hangs_ends_by_the_time_limit(words: tuple[str, ...])
 
 
 def test_a_sync_check_has_a_limit_too_and_keeps_what_aws_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checks, "EVIDENCE_SECONDS", 0.5)
+    monkeypatch.setattr(time_limit, "OVERALL_SECONDS", 0.5)
     world = World()
     world.consoles = HangingConsoles(world.consoles.cluster, threading.Event())
     world.estate.keys = {HSMS[1]: [4.0, 4.0]}

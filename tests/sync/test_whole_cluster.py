@@ -12,14 +12,12 @@ from support.sync.applications import context_with_passwords, hold_keys, owned_k
 from support.token.memory_tokens import FakeToken
 from support.world import CLUSTER, HSMS, NOW, World, aes, lab_context, three_hsms
 
-from hsmctl.base.errors import PinRefused, Unreachable
+from hsmctl.base.errors import PinRefused
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.user import Role
 from hsmctl.integration.service_keys import find_replicas
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.open_problems import unclosed
-from hsmctl.sync.checks import KnownTarget, SyncChecks
-from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.token.rules.replica import Replica
 
 CLONE = "cluster-b2b3c4d5e6f"
@@ -205,16 +203,6 @@ def test_the_file_for_aws_support_names_no_user(world):
     assert "payments" not in file.read_text()
 
 
-@pytest.mark.parametrize("options", [{}, {"via": "each-hsm"}, {"reads_tokens": True}, {"seconds": 10.0}])
-def test_aws_has_the_whole_default_time_limit_for_late_requests(world, options):
-    connection = world.hsmctl(world.context("payments"), folder=world.folder)
-    connection.time_limit = 10.0
-    extensions = []
-    world.aws.extend_time_limit = extensions.append
-    connection.use(SyncChecks).check(KnownTarget(connection, three_hsms()), SyncRequest(**options))
-    assert set(extensions) == (set() if "seconds" in options else {180.0})
-
-
 def test_an_integration_needs_no_token_entry(world):
     connection = world.hsmctl(world.context())
     for cluster, token in (("", ""), (CLUSTER, ""), ("", CLUSTER), (CLUSTER, "a colleague's entry")):
@@ -328,18 +316,6 @@ def test_copies_are_not_counted_for_a_library_that_names_no_cluster(world):
     ran = world.run("sync check --min-copies 2", world.context(tokens=(token,)))
     assert ran.code == 2
     assert "config set tokens.cloudhsm.cluster" in ran.err
-
-
-def test_a_silent_aws_is_given_only_the_shortest_time_limit(world):
-    def no_answer():
-        raise Unreachable("AWS", "no answer")
-
-    connection = world.hsmctl(world.context())
-    connection.time_limit = 10.0
-    target = SimpleNamespace(cluster=no_answer, cluster_id=CLUSTER, age=lambda: 0.0)
-    with pytest.raises(Unreachable):
-        connection.use(SyncChecks).check(target, SyncRequest())
-    assert connection.time_limit == 10.0
 
 
 @pytest.mark.parametrize("accepted", [(), ("payments",)])

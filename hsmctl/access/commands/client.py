@@ -22,6 +22,7 @@ from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.base.text_format import counted, some
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, only_cluster_option, timeout_option
@@ -107,8 +108,8 @@ def list_clients(session: Session, only_cluster: str | None) -> int:
 )
 @click.argument("hosts", type=Completed("client"), nargs=-1)
 @_cluster_option
-@timeout_option("20s")
-def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadline: float) -> int:
+@timeout_option()
+def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
     """Check the CloudHSM client on client hosts: its configuration, and whether cloudhsm-cli connects.
 
     Each component of SDK 5 has its own configuration, so each one is checked: addresses, CA, client certificate,
@@ -119,13 +120,13 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
     """
     connection = session.connection
     if has_only_tokens(connection.context) and not cluster:
-        return _check_token_hosts(session, hosts or _key_hosts(session, None), deadline)
+        return _check_token_hosts(session, hosts or _key_hosts(session, None), seconds_left())
     session.check_account(cluster)
     target = _select_cluster(session, cluster)
     rows: list[FindingRow] = []
     checked: set[Subject] = set()
     names = hosts or connection.host_names(target, connection.clients.names())
-    seconds = max(1.0, deadline - session.age())
+    seconds = max(1.0, seconds_left())
     for name, outcome in connection.use(ClientChecks).check(target, names, seconds=seconds, connect=True):
         if isinstance(outcome, Failed):
             rows.append(_unreadable_row(name, outcome))
@@ -140,9 +141,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None, deadlin
         unreachable=len(names) - len(read_hosts),
         findings=sorted_rows,
         sync_check=other_findings(session, target, checked),
-        key_operations=connection.use(KeyPackages).check(
-            read_hosts, max(1.0, deadline - session.age()), target.cluster_id
-        ),
+        key_operations=connection.use(KeyPackages).check(read_hosts, max(1.0, seconds_left()), target.cluster_id),
     )
     return session.show(CHECK, document, region=target.region, code=_exit_code(document))
 

@@ -66,7 +66,7 @@ class MtlsStatus:
 @verb("status", "hsmctl --lab mtls status", "hsmctl -c prod mtls status cluster-a2b3c4d5e6f -o json")
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @client_option
-@time_limited("3m")
+@time_limited()
 def status(session: Session, cluster: str | None, client: str | None) -> int:
     """Show the trust anchors with coverage and expiry, and which client hosts present a certificate.
 

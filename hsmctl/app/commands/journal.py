@@ -17,7 +17,7 @@ from hsmctl.cli.view import Page, View
 
 
 @verb("verify", "hsmctl journal verify", "hsmctl -c prod journal verify -o json")
-@time_limited("10m")
+@time_limited()
 def verify(session: Session) -> int:
     """Verify that no journal record was changed or deleted; exit code 1 if one was.
 
@@ -29,7 +29,7 @@ def verify(session: Session) -> int:
 @verb("accept", "hsmctl -c prod journal accept --reason 'a lifecycle rule deleted old entries'", rare=True)
 @REASON
 @BREAK_GLASS
-@time_limited("10m")
+@time_limited()
 def accept(session: Session, reason: str, break_glass: str) -> int:
     """Accept the loss of shared journal entries and continue.
 

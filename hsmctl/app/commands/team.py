@@ -35,7 +35,7 @@ class OfflinePermit:
 
 
 @verb("status", "hsmctl -c prod team status", "hsmctl -c prod team status -o json --query locks")
-@time_limited("5m")
+@time_limited()
 def show_status(session: Session) -> int:
     """Show the shared state: its bucket, who holds which lock, and the machines that write to it.
 
@@ -48,7 +48,7 @@ def show_status(session: Session) -> int:
 @click.argument("target", cls=OrClusterId)
 @REASON
 @BREAK_GLASS
-@time_limited("1m")
+@time_limited()
 def unlock(session: Session, target: str, reason: str, break_glass: str) -> int:
     """Break the lock on a cluster or another target that `team status` lists.
 
@@ -72,7 +72,7 @@ def go_offline(session: Session, reason: str, break_glass: str) -> int:
 
 
 @verb("online", "hsmctl -c prod team online", rare=True)
-@time_limited("5m")
+@time_limited()
 def go_online(session: Session) -> int:
     """End `team offline` early, and upload what was recorded meanwhile."""
     session.connection.use(Team).go_online()

@@ -22,6 +22,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import atomic_writer
 from hsmctl.base.settings.hints import FILE, HOST, INSTANCE, NAME, config_set_in, set_client, settings_of
 from hsmctl.base.text_format import counted, some
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cluster.io.cluster_ca import CustomerCas, certificates_only, fingerprint, issuing_ca
 from hsmctl.host.io.ssh_aliases import SshAliases, overlooked_config
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
@@ -31,7 +32,6 @@ from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 
 _DESTINATION = re.compile(r"(?:([^\s-]\S*)@)?([0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*|\w[^\s@:]*)(?::([0-9]+))?")
 """The user, an IPv6 address or a name, and the port."""
-_PYTHON_SECONDS = 30.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -352,7 +352,7 @@ class HostSetup:
             says = f"The CA of {title(cluster)} was not saved, which a new client host needs: {error}"
             self._conversation.omit(says, self._set_ca_command(cluster))
         hosts = [name for name, served in self._served.items() if cluster in served]
-        results = self._connection.use(KeyPackages).check(hosts, _PYTHON_SECONDS, cluster.cluster_id)
+        results = self._connection.use(KeyPackages).check(hosts, seconds_left(), cluster.cluster_id)
         if possible := [result.host for result in results if result.possible]:
             self._tell(Mark.REPORTED, f"Key operations are possible on {some(possible)}")
             return

@@ -9,11 +9,9 @@ from hsmctl.aws.cluster import Cluster, existing_clusters
 from hsmctl.aws.errors import NOT_ENABLED, UNKNOWN_CREDENTIALS, IamDenial
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.base.text_format import some
 from hsmctl.connection import Connection
-
-_SECONDS = 20.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,9 +49,7 @@ def search_regions(connection: Connection) -> RegionSearch:
     if not any(clusters.values()):
         aws = connection.aws
         others = [region for region in aws.regions() if region != own_region]
-        outcomes = each_within(
-            others, lambda region: aws.plane_in(region, 1).clusters(()), clock=connection.clock, seconds=_SECONDS
-        )
+        outcomes = each(others, lambda region: aws.plane_in(region, 1).clusters(()), clock=connection.clock)
         for region, outcome in sorted(dict(outcomes).items()):
             if isinstance(outcome, Failed):
                 errors[region] = outcome.error

@@ -14,6 +14,7 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, instant
+from hsmctl.base.time_limit import current_limit
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
@@ -236,14 +237,14 @@ SHOW: View[ClusterDetails] = View(
 )
 @click.option("--regions", metavar="R1,R2|all", help="List these regions, or all regions.")
 @click.option("--contexts", type=Completed("contexts"), metavar="C1,C2", help="List the clusters of these contexts.")
-@timeout_option("20s", "With --regions or --contexts: time limit for each region.")
-def list_clusters(session: Session, regions: str | None, contexts: str | None, deadline: float) -> int:
+@timeout_option(says="With --regions or --contexts: time limit for each region.")
+def list_clusters(session: Session, regions: str | None, contexts: str | None) -> int:
     """List clusters, those with problems first.
 
     For their health use `status`.
     """
     if regions or contexts:
-        return list_regions(session, regions, contexts, deadline)
+        return list_regions(session, regions, contexts, current_limit().seconds)
     rows = worst_first(map(cluster_row, session.connection.account.clusters()))
     view = LIST
     if not rows:

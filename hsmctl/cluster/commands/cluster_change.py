@@ -10,6 +10,7 @@ import click
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, waited
 from hsmctl.cli.parameters import CLUSTER_NAME, Rare, timeout_option
@@ -122,8 +123,8 @@ def delete(session: Session, cluster: str | None, waivers: Waivers, options: Cha
 @click.option(
     "--for", "state", type=click.Choice(_CLUSTER_STATES), default="active", show_default=True, help="State to wait for."
 )
-@timeout_option("60m")
-def wait(session: Session, cluster: str | None, state: str, deadline: float) -> int:
+@timeout_option()
+def wait(session: Session, cluster: str | None, state: str) -> int:
     """Wait until a cluster reaches a state. Also waits until no HSM is being added or removed."""
     selected = session.connection.account.only(cluster)
     session.out.risk = risk_of(selected)
@@ -133,7 +134,7 @@ def wait(session: Session, cluster: str | None, state: str, deadline: float) -> 
         hsms_are_changing = any(hsm.state.endswith("in_progress") for hsm in current.hsms)
         return current.state == state and not hsms_are_changing
 
-    cluster_wait = session.connection.use(Clusters).wait(selected.cluster_id, done, deadline - session.age())
+    cluster_wait = session.connection.use(Clusters).wait(selected.cluster_id, done, seconds_left())
     waited(session, cluster_wait)
     session.out.say_risk()
     session.out.say(f"{selected.cluster_id} is {state}")

@@ -11,6 +11,7 @@ from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
+from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.cli.output import Format
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -19,8 +20,6 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.safety_checks import UNHEALTHY
 
 _HEALTH_SPAN = timedelta(minutes=15)
-_HEALTH_SECONDS = 5.0
-"""How long a list waits for CloudWatch."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +50,7 @@ def read_hsm_rows(session: Session, clusters: Sequence[Cluster]) -> tuple[tuple[
     clock = session.connection.clock
     read = partial(session.connection.use(AwsMetrics).samples_across, cluster_ids, UNHEALTHY, _HEALTH_SPAN)
     try:
-        samples = within(read, "CloudWatch", clock=clock, deadline=clock.monotonic() + _HEALTH_SECONDS)
+        samples = within(read, "CloudWatch", clock=clock, deadline=deadline_for_extras(clock))
     except HsmctlError as error:
         return _rows(clusters, {}), (f"the health of the HSMs is unknown: {error}",)
     return _rows(clusters, {hsm_id: not series[-1].value for hsm_id, series in samples.items() if series}), ()

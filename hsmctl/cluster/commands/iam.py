@@ -29,6 +29,7 @@ from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.clusters import PLACEHOLDER
 from hsmctl.base.state_url import state_url
 from hsmctl.base.text_format import some
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
@@ -38,7 +39,6 @@ from hsmctl.host.rules.user import Role
 from hsmctl.password.iam_statements import password_statements, users_of_unknown_role
 
 _logger = logging.getLogger(__name__)
-_USER_LIST_SECONDS = 15.0
 _PRIVATE_NETWORKS = tuple(
     map(ip_network, ("10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"))
 )
@@ -168,7 +168,7 @@ def _hsm_roles(session: Session) -> Mapping[str, set[str]]:
     if not has_client_host(session.stored.context):
         return roles
     try:
-        with stopped_after(_USER_LIST_SECONDS):
+        with stopped_after(seconds_left() / 2):
             for cluster in session.account().clusters():
                 if cluster.state.in_service and session.connection.host_names(cluster):
                     with session.connection.console.open(cluster.cluster_id) as console:

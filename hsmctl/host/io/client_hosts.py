@@ -13,13 +13,15 @@ from pathlib import Path
 
 from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.progress import awaited
 from hsmctl.base.settings.hints import HOST, set_client
+from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.open_ssh import exec_hint, has_control_master, ssh_without_prompt
 from hsmctl.host.io.shared_hosts import HostLease, SharedHosts
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, destination
-from hsmctl.host.io.ssh_connection import CONNECT_SECONDS, NeedsOpenSsh, ProxyFailed, SshRoutes
+from hsmctl.host.io.ssh_connection import NeedsOpenSsh, ProxyFailed, SshRoutes
 from hsmctl.host.io.ssh_host import SshHost
 from hsmctl.host.io.ssh_login import LoginRefused
 from hsmctl.host.io.terminal import LocalTerminal
@@ -71,7 +73,7 @@ class HostConnections:
             return LocalHost()
         host = self._connect_remote(name, deadline, extendable=extendable)
         if isinstance(host, SshHost):
-            host.measure_round_trip(max(deadline, time.monotonic() + CONNECT_SECONDS))
+            host.measure_round_trip(deadline_for_answer())
         return host
 
     def shared(self, name: str, deadline: float, *, extendable: bool = False) -> LocalHost | HostLease:
@@ -92,11 +94,14 @@ class HostConnections:
         return host
 
     def _connect_remote(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
-        if name in self._commands:
-            return ExecHost(name, self._commands[name], deadline)
-        if name not in self._addresses:
+        """Connect before the deadline, or give up after a silence, which SSH's ConnectTimeout always extends."""
+        if name not in self._commands and name not in self._addresses:
             raise unknown_client(name, (*self._addresses, *self._commands))
-        return self._over_ssh(name, deadline, extendable=extendable)
+        give_up_at = deadline_for_answer(deadline)
+        with awaited(f"the connection to {name}"):
+            if name in self._commands:
+                return ExecHost(name, self._commands[name], give_up_at)
+            return self._over_ssh(name, give_up_at, extendable=extendable or give_up_at < deadline)
 
     def _over_ssh(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
         """Give a ProxyCommand the context's account and region, then the user's own: the host may be elsewhere."""

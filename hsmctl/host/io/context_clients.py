@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import NamedTuple, Protocol
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.io.client_hosts import HostConnections, unknown_client
 from hsmctl.host.io.host_files import HostFiles
@@ -56,7 +56,7 @@ class ContextClients:
         if name not in self._entries:
             raise unknown_client(name, self._entries)
         with (
-            closing(self._hosts.shared(name, time.monotonic() + CONNECT_SECONDS, extendable=True)) as host,
+            closing(self._hosts.shared(name, deadline_for_answer(), extendable=True)) as host,
             closing(HostFiles(host, self._clock)) as files,
         ):
             yield ConnectedClient(host, files, self._entries[name])

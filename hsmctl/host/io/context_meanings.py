@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
 from hsmctl.base.settings import Context
+from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.change.rules.uses import absolute
 from hsmctl.change.surroundings import THIS_MACHINE
 from hsmctl.host.rules.probe import LOCAL
-
-_SSH_CONFIG_SECONDS = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +78,7 @@ class ContextMeanings:
         from hsmctl.host.io.ssh_config import SshAddress, SshConfig
 
         address = SshAddress(host=entry.host, user=entry.user, port=entry.port)
-        settings = SshConfig(self.context.ssh_config).settings(address, time.monotonic() + _SSH_CONFIG_SECONDS)
+        settings = SshConfig(self.context.ssh_config).settings(address, deadline_for_answer())
         return f"{settings.hostname}:{settings.port}"
 
 

@@ -15,10 +15,12 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from typing import Protocol
 
+from hsmctl.base import time_limit
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.child_process import LARGEST_OUTPUT
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.text_format import printable, shortened
+from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS, timed_out
 
@@ -53,7 +55,6 @@ _WINDOWS = re.compile(r"is not recognized as|CommandNotFoundException|Microsoft 
 """What cmd.exe and PowerShell print instead of starting sh."""
 _KEPT_ERROR_BYTES = 64 * 1024
 _QUOTED_CHARACTERS = 400
-_SEND_SECONDS = 1.0
 _LINE_CHARACTERS = 1000
 """A terminal cuts a line of input after 4,095."""
 
@@ -192,6 +193,7 @@ class FramedShells:
     def open_process(self, command: Sequence[str], deadline: float) -> FramedSession:
         """Start a program in place of a shell."""
         shell = self._shell(deadline)
+        deadline = deadline_for_answer(deadline)
         if "terminal" in self._programs:
             self._idle.append(shell)
             raise self._terminal_error()
@@ -236,11 +238,13 @@ class FramedShells:
         printed = shell.read_until(end, deadline)
         if printed is not None:
             return printed
-        why = "timed out" if time.monotonic() >= deadline else ""
+        is_late = time.monotonic() >= deadline
         shell.close()
-        why = why or shell.complaint() or "it ended or printed too much without a result"
+        what = f"no answer from {program} on {self._host}"
         fix = f"the command may have run; check the load of {self._host} and the connection to it"
-        raise Unreachable(f"no answer from {program} on {self._host}", why, fix)
+        if is_late:
+            raise time_limit.timed_out(what, fix=fix)
+        raise Unreachable(what, shell.complaint() or "it ended or printed too much without a result", fix)
 
     def close(self) -> None:
         """End all shells and their programs."""
@@ -259,6 +263,7 @@ class FramedShells:
             if shell.running:
                 return shell
             shell.close()
+        deadline = deadline_for_answer(deadline)
         shell = FramedSession(self._start_shell(deadline), self._started)
         # bash inherits options such as xtrace, which prints the input. The quotes tell an echo from the answer.
         shell.send(f"set +evx; echo {self._marker}'' sh {_LIST_PROGRAMS}\n".encode(), deadline)
@@ -306,7 +311,7 @@ class FramedTerminal:
 
     def send(self, data: bytes) -> None:
         """Send input."""
-        self._session.send(data, time.monotonic() + _SEND_SECONDS)
+        self._session.send(data, deadline_for_answer())
 
     def receive(self, deadline: float) -> bytes:
         """Receive output; empty if the program or the session has ended."""

@@ -15,10 +15,9 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import patience
 from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster, DamagedConfiguration
-
-SECONDS = 30.0
 
 _READ = ("sh", "-c", 'IFS= read -r path && LC_ALL=C cat -- "$path"')
 _READ_WITH_OPTIONAL = (
@@ -92,7 +91,7 @@ class HostFiles:
 
     def run(self, command: tuple[str, ...], stdin: bytes) -> CommandResult:
         """Run a constant command."""
-        return self._host.run(command, stdin, self._clock.monotonic() + SECONDS)
+        return self._host.run(command, stdin, self._clock.monotonic() + patience())
 
     def close(self) -> None:
         """Remove the temporary folder. If the host does not answer, the folder stays, readable only by this user."""

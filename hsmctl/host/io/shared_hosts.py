@@ -13,6 +13,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.base.time_limit import DEAD_FOR_SECONDS, timed_out
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.framed_shell import FramedSession, FramedTerminal
@@ -35,6 +36,8 @@ class SharedHosts:
         """Use the host's open connection, or make it with `connect`."""
         with self._lock:
             connection = self._connections.get(name)
+            if connection and (error := connection.recent_silence()):
+                raise error
             if connection is None or not connection.add_user():
                 connection = _CountedConnection(name, self._idle_seconds)
                 self._connections[name] = connection
@@ -59,11 +62,19 @@ class _CountedConnection:
         self._connecting = threading.Lock()
         self._host: SshHost | ExecHost | None = None
         self._error: HsmctlError | None = None
+        self._dead_until = 0.0
+
+    def recent_silence(self) -> HsmctlError | None:
+        """The error of an attempt to connect that has just ended after a long wait."""
+        if time.monotonic() < self._dead_until:
+            return self._error
+        return None
 
     def host(self, connect: Connect, deadline: float) -> SshHost | ExecHost:
         """The connected host. The first user connects; those who wait for it get its error."""
         if not self._connecting.acquire(timeout=max(0.0, deadline - time.monotonic())):
-            raise Unreachable(f"no answer from {self._name}", "timed out", "check the connection to it")
+            raise timed_out(f"no answer from {self._name}", fix="check the connection to it")
+        began = time.monotonic()
         try:
             if self._error:
                 raise self._error
@@ -73,6 +84,8 @@ class _CountedConnection:
         except HsmctlError as error:
             self.reusable = False
             self._error = error
+            if isinstance(error, Unreachable) and time.monotonic() - began >= DEAD_FOR_SECONDS:
+                self._dead_until = time.monotonic() + DEAD_FOR_SECONDS
             raise
         finally:
             self._connecting.release()

@@ -31,9 +31,10 @@ from paramiko.pkey import PublicBlob
 from hsmctl.base.errors import Denied, Unreachable, reason
 from hsmctl.base.secret import is_open_to_others
 from hsmctl.base.text_format import printable, shell_word, shortened
+from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.io.ssh_certificate import SUFFIX, expired, parsed, plain_key, type_of
 from hsmctl.host.io.ssh_config import SshSettings
-from hsmctl.host.io.ssh_transport import AUTH_SECONDS, SshTransport
+from hsmctl.host.io.ssh_transport import SshTransport
 
 _OPENSSH_FORMAT = b"-----BEGIN OPENSSH PRIVATE KEY-----"
 _OPENSSH_MAGIC = b"openssh-key-v1\0"
@@ -105,7 +106,7 @@ def log_in(transport: SshTransport, settings: SshSettings, deadline: float) -> N
         LoginRefused: the server accepted no key.
         Unreachable: the server did not answer in time.
     """
-    login_deadline = min(deadline, time.monotonic() + AUTH_SECONDS)
+    login_deadline = deadline_for_answer(deadline)
     offers = _Offers(settings)
     with closing(UserAgent(settings.identity_agent, login_deadline)) as agent:
         for number, key in enumerate(offers.in_order(agent)):

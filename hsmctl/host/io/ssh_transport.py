@@ -14,20 +14,22 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import cast
 
 import paramiko
+from paramiko.common import cMSG_GLOBAL_REQUEST
 from paramiko.packet import Packetizer
 
 from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import patience
 from hsmctl.host.io.ssh_certificate import SUFFIX, plain_key, type_of
 from hsmctl.host.io.ssh_host_key import AUTHORITY, HostKey, KnownHost
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer, closed
 
-AUTH_SECONDS = 15.0
 _PROHIBITED = 1
 """SSH_OPEN_ADMINISTRATIVELY_PROHIBITED (RFC 4254, 5.1)."""
-_KEEPALIVE_SECONDS = 15
+_KEEPALIVE_SECONDS = 10
 
 _WEAK = {
     "ciphers": ["aes128-cbc", "aes192-cbc", "aes256-cbc", "3des-cbc"],
@@ -45,6 +47,14 @@ class _GreetingReader(Packetizer):
     deadline = 0.0
     last_line = ""
     """The last line that came before the server's."""
+    silent_since: float | None = None
+    """When the server last spoke, if it has not answered a keep-alive since."""
+
+    def read_message(self) -> tuple[int, paramiko.Message]:
+        """Read a message, which shows that the server is alive."""
+        message = super().read_message()
+        self.silent_since = None
+        return message
 
     def readline(self, timeout: float) -> str:  # noqa: ARG002 - paramiko's signature
         """Read a line before the deadline. paramiko reads lines only until the server's."""
@@ -95,8 +105,25 @@ class SshTransport(paramiko.Transport):
         return HostKey(type_of(blob), blob, certificate)
 
     def keep_alive(self) -> None:
-        """Turn on keep-alives."""
-        self.set_keepalive(_KEEPALIVE_SECONDS)
+        """Send keep-alives, and close the connection if the server leaves them unanswered for a whole silence.
+
+        So a dead host is noticed even while a program on it may be silent for longer.
+        """
+        self._greeting.set_keepalive(_KEEPALIVE_SECONDS, partial(self._send_keepalive, patience()))
+
+    def _send_keepalive(self, silence: float) -> None:
+        """Runs on paramiko's thread. Its own keep-alives ask for no answer."""
+        now = time.monotonic()
+        if self._greeting.silent_since is None:
+            self._greeting.silent_since = now - _KEEPALIVE_SECONDS
+        elif now - self._greeting.silent_since >= silence:
+            raise paramiko.SSHException("the host has stopped answering")
+        request = paramiko.Message()
+        request.add_byte(cMSG_GLOBAL_REQUEST)
+        request.add_string("keepalive@openssh.com")
+        request.add_boolean(b=True)
+        if self.clear_to_send.is_set():  # not during a key exchange
+            self.packetizer.send_message(request)
 
     def measure_round_trip(self, deadline: float) -> float:
         """The shortest of three round-trip times in seconds."""

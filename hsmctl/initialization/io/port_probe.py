@@ -5,10 +5,9 @@ from __future__ import annotations
 import time
 from contextlib import closing
 
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult, ProbeTarget
-
-_SECONDS = 60.0
 
 
 class PortProbe(Service):
@@ -23,7 +22,7 @@ class PortProbe(Service):
         from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load
 
         prober = TlsProber(self.clock, None)
-        deadline = time.monotonic() + _SECONDS
+        deadline = time.monotonic() + seconds_left()
         with closing(self.connection.hosts.connect(host, deadline)) as connected_host:
             result = prober.probe(connected_host, target, deadline)
             if result.answer in (ProbeAnswer.PROHIBITED, ProbeAnswer.FAILED):

@@ -33,7 +33,7 @@ class IntegrationPlanShown:
 
 @verb("plan", "hsmctl integration plan web --product nginx --server-name a.test --generate ec --self-signed")
 @with_integration_options
-@time_limited("2m")
+@time_limited()
 def plan(session: Session, wanted: IntegrationOptions) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
     session.check_account()

@@ -12,6 +12,7 @@ from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -35,8 +36,8 @@ class IntegrationResult:
 @click.argument("names", nargs=-1)
 @hosts_option
 @click.option("--password-file", metavar="FILE", default="", help="File with the password of Oracle's own crypto user.")
-@timeout_option("90s")
-def check(session: Session, names: tuple[str, ...], hosts: tuple[str, ...], password_file: str, deadline: float) -> int:
+@timeout_option()
+def check(session: Session, names: tuple[str, ...], hosts: tuple[str, ...], password_file: str) -> int:
     """Check that services use their HSM keys safely, and still would after a restart.
 
     -o wide also lists what is right. Exit 1 if something is wrong, 6 if something is unknown, 3 if everything is.
@@ -51,7 +52,7 @@ def check(session: Session, names: tuple[str, ...], hosts: tuple[str, ...], pass
             level=worst(each.findings),
             findings=each.findings,
         )
-        for each in session.connection.use(IntegrationChecks).check(names, hosts, password_file, seconds=deadline)
+        for each in session.connection.use(IntegrationChecks).check(names, hosts, password_file, seconds=seconds_left())
     )
     return session.show(CHECK, results, code=exit_code(_findings(results)))
 

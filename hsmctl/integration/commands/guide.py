@@ -37,7 +37,7 @@ class GuideShown:
 @cluster_option
 @crypto_user_option
 @password_option
-@time_limited("90s")
+@time_limited()
 def guide(
     session: Session, product: str, subject: str, key: str, cluster: str, crypto_user: str, password_file: str
 ) -> int:

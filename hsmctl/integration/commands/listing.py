@@ -47,10 +47,10 @@ class IntegrationRow:
 
 @verb("list", "hsmctl integration list", "hsmctl integration list --host app1 -o json")
 @hosts_option
-@timeout_option("30s")
-def list_integrations(session: Session, hosts: tuple[str, ...], deadline: float) -> int:
+@timeout_option()
+def list_integrations(session: Session, hosts: tuple[str, ...]) -> int:
     """List the integrations on the client hosts. Exit 6 if some hosts could not be read."""
-    listing = session.connection.use(IntegrationRecords).list(hosts, seconds=deadline)
+    listing = session.connection.use(IntegrationRecords).list(hosts)
     if listing.unread and not listing.integrations:
         raise next(iter(listing.unread.values()))
     warnings = tuple(f"could not read {host}: {error}" for host, error in listing.unread.items())
@@ -61,7 +61,7 @@ def list_integrations(session: Session, hosts: tuple[str, ...], deadline: float)
 @verb("show", "hsmctl integration show web", "hsmctl integration show web --host app1 -o json")
 @click.argument("name")
 @host_option
-@time_limited("30s")
+@time_limited()
 def show(session: Session, name: str, host: str) -> int:
     """Show the keys, settings and files of an integration."""
     return session.show(SHOW, _row(session.connection.use(IntegrationRecords).find(name, host)))

@@ -10,14 +10,13 @@ from typing import Any
 import click
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.uses import absolute
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.integration.rules.integration import HsmLibrary, Product
 from hsmctl.integration.rules.options import KEY_TYPES, CertificateSource, IntegrationOptions
 from hsmctl.key.commands.file_input import read_all
-
-_READ_SECONDS = 60.0
 
 
 def _text(
@@ -155,6 +154,6 @@ def _options(typed: dict[str, Any], source: CertificateSource) -> IntegrationOpt
 
 
 def _read(path: str) -> bytes:
-    if data := read_all(path, "certificate", _READ_SECONDS):
+    if data := read_all(path, "certificate", seconds_left()):
         return data
     raise UsageError(path, "the file is empty", "give a certificate, as PEM or DER")

@@ -78,7 +78,7 @@ class StorePreflight:
 
 @verb("list", "hsmctl --lab kms store list")
 @only_cluster_option
-@time_limited("30s")
+@time_limited()
 def list_stores(session: Session, only_cluster: str | None) -> int:
     """List the KMS key stores that use a cluster, with the cause of each failure.
 
@@ -93,7 +93,7 @@ def list_stores(session: Session, only_cluster: str | None) -> int:
 @verb("show", "hsmctl -c prod kms store show orders")
 @store_argument
 @client_option
-@time_limited("60s")
+@time_limited()
 def show(session: Session, store: str | None, client: str | None) -> int:
     """Show a key store, why it failed, and whether its cluster meets the requirements of KMS.
 
@@ -113,7 +113,7 @@ def show(session: Session, store: str | None, client: str | None) -> int:
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @client_option
 @ca_option
-@time_limited("60s")
+@time_limited()
 def preflight(session: Session, cluster: str | None, client: str | None, ca: str) -> int:
     """Check whether a cluster can have a new key store. No login is needed.
 

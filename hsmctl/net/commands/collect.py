@@ -84,7 +84,7 @@ class NetCollected:
     required=True,
     help="Snapshot file to write.",
 )
-@time_limited("60s")
+@time_limited()
 def collect(
     session: Session,
     *,

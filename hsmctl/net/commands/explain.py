@@ -57,7 +57,7 @@ class NetExplained:
 @options.family_option
 @options.snapshot_option
 @options.fresh_option
-@time_limited("60s")
+@time_limited()
 def explain(
     session: Session,
     *,

@@ -96,7 +96,7 @@ class NetExposure:
 @options.port_option
 @options.snapshot_option
 @options.fresh_option
-@time_limited("60s")
+@time_limited()
 def exposure(
     session: Session,
     *,

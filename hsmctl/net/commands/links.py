@@ -89,7 +89,7 @@ class NetLinks:
 @options.client_option
 @options.snapshot_option
 @options.fresh_option
-@time_limited("60s")
+@time_limited()
 def links(session: Session, *, cluster: str | None, typed_clients: tuple[str, ...], from_snapshot: Path | None) -> int:
     """Show the health of the peerings, VPN tunnels and Direct Connect interfaces that clients depend on.
 

@@ -17,6 +17,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.settings.clients import client_hint, client_host_names, has_client_host
 from hsmctl.base.settings.hints import ADD_CLIENT, HOST, set_client
 from hsmctl.base.text_format import counted, instant, some
+from hsmctl.base.time_limit import current_limit, seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table, wrapped
@@ -274,7 +275,7 @@ _PairKey = tuple[str, str, int, int]
     show_default=True,
     help="channel: through the client's sshd. command: with a shell there, TCP only.",
 )
-@timeout_option("30s")
+@timeout_option()
 @options.snapshot_option
 @options.fresh_option
 def probe(
@@ -285,7 +286,6 @@ def probe(
     local: bool,
     ports: tuple[int, ...] | None,
     method: str,
-    deadline: float,
     from_snapshot: Path | None,
 ) -> int:
     """Test real connections from client hosts to the HSMs.
@@ -301,7 +301,7 @@ def probe(
     if from_snapshot:
         probed_cluster, static_pairs, warnings = _from_file(session, question)
     else:
-        probed_cluster, static_pairs, warnings = _from_aws(session, question, clients, _SHARE_FOR_AWS * deadline)
+        probed_cluster, static_pairs, warnings = _from_aws(session, question, clients, _SHARE_FOR_AWS * seconds_left())
     if not typed_clients:
         clients = _clients(session, typed_clients, probed_cluster.cluster_id, local=local)
     if not (typed_clients or from_snapshot):
@@ -310,7 +310,7 @@ def probe(
     targets = probe_targets(probed_cluster, question.ports or ())
     if not targets:
         raise Conflict("nothing to probe", "no HSM has an address", Command("hsm list", cluster=SAME_CLUSTER))
-    seconds_left = max(min(deadline, 1.0), deadline - session.age())
+    seconds = max(min(current_limit().seconds, 1.0), seconds_left())
     rows = _probe_all(
         session,
         probed_cluster.cluster_id,
@@ -318,7 +318,7 @@ def probe(
         targets,
         static_pairs,
         method=ProbeMethod(method),
-        seconds=seconds_left,
+        seconds=seconds,
     )
     if probed_cluster.cluster_id and any(row.verdict == NetVerdict.UNKNOWN for row in rows):
         blocked = session.connection.use(NetProbes).recently_blocked(probed_cluster.cluster_id)
@@ -394,7 +394,7 @@ def _from_aws(
     if not sources:
         return cluster, {}, ()
     try:
-        with stopped_after(seconds - session.age()):
+        with stopped_after(seconds):
             ends, _ = options.endpoints_of(
                 session, cluster, replace(question, typed_clients=tuple(sources), family="both")
             )

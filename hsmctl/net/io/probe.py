@@ -20,6 +20,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable, UsageError, reason
 from hsmctl.base.pem import read_certificates
+from hsmctl.base.time_limit import deadline_for_answer, more_time
 from hsmctl.connection import Connection
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.io.exec_host import RelayedStream
@@ -106,7 +107,7 @@ class TlsProber:
             Unreachable: the client host does not answer, lacks the shell, or there is too little time left.
         """
         data = [f"{self._limits.open:g}", *(f"{target.address} {target.port}" for target in targets)]
-        finished = host.run(_COMMAND, (_SCRIPT + "\n".join(data) + "\n").encode(), deadline)
+        finished = host.run(_COMMAND, (_SCRIPT + "\n".join(data) + "\n").encode(), deadline_for_answer(deadline))
         greeting, *lines = finished.stdout.decode(errors="replace").splitlines() or [""]
         if greeting != _GREETING:
             why = finished.stderr.decode(errors="backslashreplace").strip().rpartition("\n")[2] or "no answer"
@@ -177,7 +178,7 @@ _TIMEOUT_STATUS = 124
 
 def _deadline_error(host: ClientHost, target: ProbeTarget) -> Unreachable:
     what = f"no result for {target.hsm_id} from {host.name}"
-    return Unreachable(what, "the time limit was too short", "repeat with a longer --timeout")
+    return Unreachable(what, "the time limit was too short", more_time())
 
 
 def _parse_result(target: ProbeTarget, line: str) -> ProbeResult:

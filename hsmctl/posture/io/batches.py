@@ -7,14 +7,13 @@ from typing import TypeVar
 
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import FanOut, late
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
 
 Target = TypeVar("Target")
 Value = TypeVar("Value")
 
 _AT_ONCE = 5
-_SECONDS = 120.0
-"""The time for a batch where no command sets a limit."""
 
 
 def in_batches(connection: Connection, targets: Sequence[Target], read: Callable[[Target], Value]) -> list[Value]:
@@ -23,7 +22,7 @@ def in_batches(connection: Connection, targets: Sequence[Target], read: Callable
     values = list[Value]()
     for start in range(0, len(targets), _AT_ONCE):
         batch = targets[start : start + _AT_ONCE]
-        outcomes = dict(FanOut(batch, read, clock).outcomes(clock.monotonic() + (connection.time_limit or _SECONDS)))
+        outcomes = dict(FanOut(batch, read, clock).outcomes(end_of_limit(clock)))
         for index in range(len(batch)):
             outcome = outcomes.get(index) or late("AWS")
             if isinstance(outcome, Failed):

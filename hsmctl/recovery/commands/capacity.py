@@ -7,11 +7,11 @@ from dataclasses import dataclass
 
 import click
 
-from hsmctl.cli.parameters import CLUSTER_NAME, TimeLimit
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.capacity import Capacities
@@ -39,10 +39,8 @@ class ClusterCapacity:
 
 @verb("capacity", "hsmctl -c prod cluster capacity", "hsmctl -c prod cluster capacity -o nagios", checks=True)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@click.option(
-    "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="3m", show_default=True, help="Time limit."
-)
-def capacity(session: Session, cluster: str | None, deadline: float) -> int:
+@timeout_option()
+def capacity(session: Session, cluster: str | None) -> int:
     """Show how much of each limit is used, and when it will be reached at the current growth.
 
     Exit code 1: 95 % of a limit are used, or it is reached within 30 days. 6: something is unknown.
@@ -50,7 +48,7 @@ def capacity(session: Session, cluster: str | None, deadline: float) -> int:
     session.check_account()
     chosen = session.connection.account.only(cluster)
     session.end_if_parked(session, chosen)
-    found = session.connection.use(Capacities).read(chosen, deadline - session.age())
+    found = session.connection.use(Capacities).read(chosen, seconds_left())
     code = worst(each.finding for each in found).exit_code
     return session.show(CAPACITY, ClusterCapacity(chosen.cluster_id, found), region=chosen.region, code=code)
 

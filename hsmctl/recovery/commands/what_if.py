@@ -8,9 +8,9 @@ import click
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, TimeLimit
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Check, Page, View
 from hsmctl.recovery.commands.finding_output import check_of, finding_lines
@@ -49,9 +49,7 @@ def _select_region(ctx: click.Context, _: click.Parameter, region: str | None) -
     type=click.Choice(["control", "login"]),
     help="Evidence about keys: AWS's counts (control), plus the crypto users (login). Default: login, or each lab HSM.",
 )
-@click.option(
-    "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="3m", show_default=True, help="Time limit."
-)
+@timeout_option()
 def what_if(
     session: Session,
     cluster: str | None,
@@ -59,7 +57,6 @@ def what_if(
     hsm: str | None,
     lost_region: str | None,
     via: str | None,
-    deadline: float,
 ) -> int:
     """Show what the loss of a zone, an HSM or the region would mean for keys, clients and KMS key stores.
 
@@ -74,10 +71,10 @@ def what_if(
     if lost_region and lost_region != chosen.region:
         raise UsageError(f"--region {lost_region}", f"{chosen.cluster_id} is in {chosen.region}", "give that region")
     if lost_region and zone is None and hsm is None:
-        found = _without_region(session, chosen, deadline - session.age())
+        found = _without_region(session, chosen, seconds_left())
     else:
         session.end_if_parked(session, chosen)
-        found = _without(session, chosen, losses(chosen, zone, hsm), via, deadline - session.age())
+        found = _without(session, chosen, losses(chosen, zone, hsm), via, seconds_left())
     return session.show(WHAT_IF, found, region=chosen.region, code=worst(_findings(found)).exit_code)
 
 

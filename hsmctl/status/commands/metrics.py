@@ -9,7 +9,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from ipaddress import ip_address
 from pathlib import Path
@@ -24,6 +24,7 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.base.settings import Settings
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import TimeLimit, current_limit, end_of_limit, limited_by, seconds_left
 from hsmctl.cli.parameters import OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session, split_names
 from hsmctl.cli.time_options import Seconds
@@ -46,7 +47,7 @@ from hsmctl.status.commands.targets import (
 from hsmctl.status.io.cloudwatch import MetricPublisher
 from hsmctl.status.io.prometheus import METRICS_FILE, serving, write_file
 from hsmctl.status.metrics import MetricsCollector
-from hsmctl.status.periodic_sync import CHECK_SECONDS, PeriodicSyncChecks
+from hsmctl.status.periodic_sync import PeriodicSyncChecks
 from hsmctl.status.probes import Probes
 from hsmctl.status.rules.cloudwatch import metric_data
 from hsmctl.status.rules.key_check import key_check_failure
@@ -54,9 +55,8 @@ from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection
 from hsmctl.status.status import StatusOptions
 
 _SUFFIX = ".prom"
-_SYNC_SECONDS_BEFORE_WRITING = 2 * CHECK_SECONDS
-"""How long sync checks may delay a metrics file."""
-_PUBLISHING_SECONDS = 30.0
+_SHORTEST_SYNC_LIMIT = 360.0
+"""Seconds that sync checks have even with a shorter --timeout, which is meant for a collection."""
 _SYNC_EVERY = click.option(
     "--sync-every",
     type=Seconds(),
@@ -89,7 +89,7 @@ class MetricsWritten:
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time between collections.")
 @_SYNC_EVERY
 @CLOUDWATCH
-@timeout_option("30s", "Time limit of a collection.")
+@timeout_option(says="Time limit of a collection.")
 @click.option(
     "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
 )
@@ -115,7 +115,6 @@ def serve_metrics(
     listen: str,
     every: float,
     sync_every: float,
-    deadline: float,
     max_age: float,
     regions: str | None,
     contexts: str | None,
@@ -142,16 +141,18 @@ def serve_metrics(
     publishers = _publishers(session, contexts) if cloudwatch else {}
     code = ExitCode.OK
     log = _log_function(session, log_format)
-    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=deadline)
+    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host)
     collector = _collector(session, regions, contexts, options, clusters=not probe_only)
     places = places_of(session, regions, contexts)
     probes = probes_of(session, places, options, exporters, every=every, rate=rate)
     sync_checks = [session.connected(place).use(PeriodicSyncChecks) for place in places if sync_every]
+    sync_limit = _sync_limit()
     checking: Thread | None = None
 
     def check_keys() -> None:
-        for text in _due_checks(sync_checks, timedelta(seconds=sync_every), probes if probe_only else None):
-            log(logging.WARNING, text)
+        with limited_by(sync_limit):
+            for text in _due_checks(sync_checks, timedelta(seconds=sync_every), probes if probe_only else None):
+                log(logging.WARNING, text)
 
     def families() -> tuple[MetricFamily, ...]:
         if probe_only:
@@ -188,7 +189,7 @@ def serve_metrics(
 @click.option("--require-keys", is_flag=True, help="With --sync-every: fail as `sync check --require-keys` does.")
 @_SYNC_EVERY
 @CLOUDWATCH
-@timeout_option("30s", "Time limit; what is missing then is unknown.")
+@timeout_option(says="Time limit; what is missing then is unknown.")
 @click.option(
     "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
 )
@@ -199,7 +200,6 @@ def write_metrics(
     session: Session,
     out: Path | None,
     sync_every: float,
-    deadline: float,
     max_age: float,
     regions: str | None,
     contexts: str | None,
@@ -212,7 +212,7 @@ def write_metrics(
 
     On Debian the collector reads /var/lib/prometheus/node-exporter. The file is also written if AWS does not answer,
     because an old file would still report that all is well; the exit code is 3 then. Sync checks that are due
-    come first, and can add six minutes to the time limit.
+    come first, and have a time limit of their own: the same, but at least six minutes.
     """
     if out is None and not cloudwatch:
         raise UsageError("metrics write", "it needs a FILE, --cloudwatch or both", "add hsmctl.prom")
@@ -220,14 +220,15 @@ def write_metrics(
         raise UsageError("--require-keys", "no keys are checked without --sync-every", "add --sync-every 5m")
     if out and out != STANDARD_OUTPUT and out.suffix != _SUFFIX:
         raise UsageError(str(out), f"the textfile collector only reads files that end in {_SUFFIX}", f"{out}{_SUFFIX}")
-    seconds_left = max(1.0, deadline - session.age())
+    collection_limit = replace(current_limit(), age=lambda: 0.0)
+    seconds = max(1.0, seconds_left())
     not_checked: list[str] = []
     if sync_every:
-        session.time_limit = deadline + _SYNC_SECONDS_BEFORE_WRITING
         not_checked = _check_before_writing(session, places_of(session, regions, contexts), sync_every)
-    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds_left)
-    collector = _collector(session, regions, contexts, options)
-    collection = collector.collect()
+    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds)
+    with limited_by(collection_limit):
+        collector = _collector(session, regions, contexts, options)
+        collection = collector.collect()
     series = 0
     published = 0
     try:
@@ -235,8 +236,8 @@ def write_metrics(
             series = write_file(out, collector.families())
     finally:
         if cloudwatch:
-            session.time_limit = session.age() + _PUBLISHING_SECONDS
-            published = _publish(_publishers(session, contexts), collection)
+            with limited_by(TimeLimit()):  # also if the collection has used up --timeout
+                published = _publish(_publishers(session, contexts), collection)
     written = MetricsWritten(
         file=str(out or ""),
         published=published,
@@ -276,12 +277,21 @@ def _due_checks(sync_checks: Sequence[PeriodicSyncChecks], every: timedelta, pro
 
 def _check_before_writing(session: Session, places: Sequence[Settings], every: float) -> list[str]:
     """Run the due checks that there is time for; returns why some could not run."""
-    until = session.connection.clock.monotonic() + _SYNC_SECONDS_BEFORE_WRITING
-    return [
-        text
-        for place in places
-        for text in session.connected(place).use(PeriodicSyncChecks).run_due(timedelta(seconds=every), until)
-    ]
+    with limited_by(_sync_limit()):
+        until = end_of_limit(session.connection.clock)
+        return [
+            text
+            for place in places
+            for text in session.connected(place).use(PeriodicSyncChecks).run_due(timedelta(seconds=every), until)
+        ]
+
+
+def _sync_limit() -> TimeLimit:
+    """Return the time limit of the sync checks that an exporter runs."""
+    typed = current_limit().typed
+    if typed is None:
+        return TimeLimit()
+    return TimeLimit(typed=max(typed, _SHORTEST_SYNC_LIMIT))
 
 
 def _log_function(session: Session, log_format: str) -> Callable[[int, str], None]:
@@ -322,7 +332,7 @@ def _rounds(clock: Clock, every: float, count: int | None) -> Iterator[int]:
 
 
 def _publishers(session: Session, contexts: str | None) -> dict[str, MetricPublisher]:
-    """Return the publishers by the label `context`, on new connections with the session's present time limit."""
+    """Return the publishers by the label `context`."""
     connections = {name: session.elsewhere(name) for name in split_names(contexts)}
     connections = connections or {"": session.connected(session.connection.settings)}
     return {name: connection.use(MetricPublisher) for name, connection in connections.items()}
@@ -351,7 +361,7 @@ def _publish(publishers: Mapping[str, MetricPublisher], collection: MetricsColle
 
 def _key_check_failures(collection: MetricsCollection, sync_every: float) -> dict[str, ExitCode]:
     """Return why clusters do not meet --require-keys, with the exit code for each."""
-    max_age = timedelta(seconds=sync_every + _SYNC_SECONDS_BEFORE_WRITING)
+    max_age = timedelta(seconds=sync_every + max(_SHORTEST_SYNC_LIMIT, current_limit().used))  # checks take their time
     failures = {}
     for place in collection.places:
         for status in place.statuses:

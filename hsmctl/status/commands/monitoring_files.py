@@ -89,7 +89,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 0
-      activeDeadlineSeconds: 300
+      activeDeadlineSeconds: 3900
       template:
         spec:
           restartPolicy: Never

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -15,6 +14,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.clients import client_hint, has_client_host
+from hsmctl.base.time_limit import larger_limit, seconds_left
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
@@ -45,14 +45,13 @@ from hsmctl.status.unfinished import UnfinishedWorkFinder
 @click.option("--no-reach", cls=Rare, is_flag=True, help="Do not check whether clients reach the HSMs.")
 @click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
 @click.option("--contexts", type=Completed("contexts"), metavar="C1,C2", help="Contexts to check.")
-@timeout_option("20s", "Time limit; what is missing then is unknown.")
+@timeout_option(says="Time limit; what is missing then is unknown.")
 def noun(
     session: Session,
     clusters: tuple[str, ...],
     max_age: float,
     regions: str | None,
     contexts: str | None,
-    deadline: float,
     *,
     host: bool,
     no_reach: bool,
@@ -67,22 +66,22 @@ def noun(
 
     Start here. To compare the keys of the HSMs use `sync check`, to audit security `posture check`.
     """
-    seconds_left = max(1.0, deadline - session.age())
-    longer = Command("status", cluster=None, options={"--timeout": f"{math.ceil(3 * deadline)}s"}, repeats=True)
+    seconds = max(1.0, seconds_left())
+    longer = Command("status", cluster=None, options={"--timeout": larger_limit()}, repeats=True)
     options = StatusOptions(
         ids=clusters,
         oldest_backup=timedelta(seconds=max_age),
         host=host,
         reach=not no_reach,
-        seconds=seconds_left,
+        seconds=seconds,
         timeout_hint="if this lasts, ask the network's owner or AWS Support; to wait longer: " + longer,
     )
     try:
         readers = region_readers(session, regions, contexts, options)
     except UsageError:
-        _say_unfinished(session, seconds_left)
+        _say_unfinished(session, seconds)
         raise
-    results = read_regions(readers, session.without_context.clock, seconds_left + GRACE_SECONDS)
+    results = read_regions(readers, session.without_context.clock, seconds + GRACE_SECONDS)
     shown = status_document(results, host=host)
     session.out.risk = _risks(results)
     names = dict.fromkeys(result.region.name for result in results)

@@ -253,7 +253,7 @@ def _service(options: UnitOptions) -> UnitFile:
     else:  # its timer starts it
         if options.writes:
             lines.append(f"ReadWritePaths={_word(str(options.writes.parent))}")
-        lines += ["TimeoutStartSec=480", *hardening]
+        lines += ["TimeoutStartSec=3900", *hardening]
     return UnitFile(name=f"{_NAME}.service", text="\n".join(lines) + "\n")
 
 

@@ -12,6 +12,7 @@ import click
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.settings import Settings
+from hsmctl.base.time_limit import current_limit, seconds_left
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import ALL, Session, split_names
 from hsmctl.cli.verb import verb
@@ -47,14 +48,13 @@ EXPORTERS = click.option(
 @CONTEXTS
 @EXPORTERS
 @OUT
-@timeout_option("60s")
+@timeout_option()
 def print_targets(
     session: Session,
     regions: str | None,
     contexts: str | None,
     exporters: str | None,
     out: Path | None,
-    deadline: float,
 ) -> int:
     """Print a target for each cluster, for Prometheus's file discovery.
 
@@ -62,9 +62,9 @@ def print_targets(
     was listed.
     """
     places = places_of(session, regions, contexts)
-    options = StatusOptions(seconds=deadline)
-    with closing(probes_of(session, places, options, exporters, every=deadline, rate=RATE)) as probes:
-        targets = probes.targets(ADDRESS, max(1.0, deadline - session.age()))
+    options = StatusOptions()
+    with closing(probes_of(session, places, options, exporters, every=current_limit().seconds, rate=RATE)) as probes:
+        targets = probes.targets(ADDRESS, max(1.0, seconds_left()))
     unlisted_regions = [target.labels["instance"] for target in targets if "__param_cluster" not in target.labels]
     for name in unlisted_regions:
         session.out.say(f"{name} could not be listed")

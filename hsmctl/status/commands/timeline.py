@@ -14,6 +14,7 @@ from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant, shortened
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -92,13 +93,12 @@ class TimelineShown:
 @click.option("--until", type=TimeOption(), help="End: a time, or how long ago. Default: now.")
 @click.option("--sessions", is_flag=True, help="Include logins and logouts.")
 @click.option("--alarms", is_flag=True, help="Show only deletions, opened access and failures.")
-@timeout_option("30s")
+@timeout_option()
 def noun(
     session: Session,
     cluster: str | None,
     since: TimeOption.Value,
     until: TimeOption.Value | None,
-    deadline: float,
     *,
     sessions: bool,
     alarms: bool,
@@ -118,7 +118,7 @@ def noun(
         end = until.at(now)
     if begin >= end:
         raise UsageError("--since", f"{instant(begin)} is not before {instant(end)}", "--since 24h")
-    give_up_at = connection.clock.monotonic() + deadline
+    give_up_at = end_of_limit(connection.clock)
     cluster_id = within(lambda: _cluster_id(session, cluster), "AWS", clock=connection.clock, deadline=give_up_at)
     timeline = connection.use(Timelines).collect(cluster_id, begin, end, give_up_at - connection.clock.monotonic())
     shown = _shown(timeline, sessions=sessions, alarms=alarms)

@@ -9,18 +9,18 @@ from dataclasses import dataclass
 
 import click
 
-from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import brief, counted, some, user_names
+from hsmctl.base.time_limit import current_limit
 from hsmctl.cli.key_tokens import token_or_cluster
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
-from hsmctl.cli.verb import typed, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.checks import SyncChecks
@@ -39,7 +39,6 @@ from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.replicas.difference import Difference, compare_sides, grade
 from hsmctl.sync.rules.request import SyncRequest
-from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP, EVIDENCE_SECONDS
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.replica import Reading
 
@@ -134,12 +133,12 @@ class SyncDiff:
 )
 @click.argument("first", type=Completed("replica"))
 @click.argument("second", type=Completed("replica"))
-@timeout_option("10s", show_default=f"3m for a cluster; else {COMPARISON_HELP}; {DEEP_HELP}")
+@timeout_option()
 @click.option("--deep", is_flag=True, help="Compare each key by using it once on both sides.")
 @click.option(
     "--yes", cls=Rare, is_flag=True, help="Confirm --deep outside the lab; it uses the keys that deep_allow names."
 )
-def diff_sync(session: Session, first: str, second: str, deadline: float, *, deep: bool, yes: bool) -> int:
+def diff_sync(session: Session, first: str, second: str, *, deep: bool, yes: bool) -> int:
     """Compare the keys of two clusters, HSMs or tokens.
 
     Without --deep, keys are compared by public values and check values. A key without them, or with check values of
@@ -153,18 +152,12 @@ def diff_sync(session: Session, first: str, second: str, deadline: float, *, dee
     """
     names = (token_or_cluster(session, session.place(first)), token_or_cluster(session, session.place(second)))
     command = shlex.join(("sync", "diff", first, second))
-    seconds = None
-    if typed("deadline"):
-        seconds = deadline
-    elif any(map(is_id, names)) and not session.connection.context.conveniences.hsms_are_tokens:
-        seconds = EVIDENCE_SECONDS
-        session.connection.extend_time_limit(seconds)
-    request = SyncRequest(names=names, reads_tokens=True, deep=deep, confirmed=yes, command=command, seconds=seconds)
+    request = SyncRequest(names=names, reads_tokens=True, deep=deep, confirmed=yes, command=command)
     target = TypedTarget(session, None)
     report = session.connection.use(SyncChecks).compare(target, request, target.show_progress).report
     sides = tuple([reading for reading in report.readings if _of_side(reading, name)] for name in names)
     difference = compare_sides(names, (sides[0], sides[1]))
-    settings, warnings = _facts(session, names, sides, seconds or session.age() + deadline)
+    settings, warnings = _facts(session, names, sides)
     answer = _document(difference, report, sides, settings, deep=deep)
     return session.show(DIFF, answer, warnings=(*report.unread_keys, *warnings), code=answer.exit)
 
@@ -188,7 +181,7 @@ def _cluster(name: str, side: Sequence[Reading]) -> str:
 
 
 def _facts(
-    session: Session, names: Sequence[str], sides: Sequence[Sequence[Reading]], seconds: float
+    session: Session, names: Sequence[str], sides: Sequence[Sequence[Reading]]
 ) -> tuple[Sequence[ComparedSetting], Sequence[str]]:
     """The comparisons of two clusters besides keys, and warnings about what is unknown."""
     first, second = map(_cluster, names, sides)
@@ -203,7 +196,7 @@ def _facts(
         policies = connection.use(EvidenceChecks).policies(cluster)
         return settings_of(cluster, policies), tuple(policies.failures.values())
 
-    deadline = connection.clock.monotonic() + seconds
+    deadline = connection.clock.monotonic() + current_limit().seconds  # the keys may have used it up
     for cluster_id, outcome in each(tuple(settings), read, clock=connection.clock, deadline=deadline):
         if isinstance(outcome, Failed):
             warnings.append(f"{cluster_id}: {outcome.error}")

@@ -13,9 +13,10 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import typed, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.sync.check_sources import choose_sources
 from hsmctl.sync.checks import SyncChecks
@@ -25,7 +26,6 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
 from hsmctl.sync.rules.result import EvidenceResult, SyncResult
-from hsmctl.sync.rules.time_limits import COMPARISON_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
 
@@ -63,21 +63,19 @@ class SyncEvidence:
 )
 @click.option("--with-names", is_flag=True, help="Include labels and ids of the keys.")
 @click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="What to read, as in sync check.")
-@timeout_option("10s", show_default=f"3m for a cluster; else {COMPARISON_HELP}")
-def evidence_sync(
-    session: Session, cluster: str | None, file: Path, via: str | None, deadline: float, *, with_names: bool
-) -> int:
+@timeout_option()
+def evidence_sync(session: Session, cluster: str | None, file: Path, via: str | None, *, with_names: bool) -> int:
     """Write a file for an AWS Support case: differing keys, cluster state and earlier checks.
 
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
     """
-    request = SyncRequest(via=via, seconds=deadline if typed("deadline") else None)
+    request = SyncRequest(via=via)
     all_clusters: Sequence[Cluster] = ()
     checks = session.connection.use(SyncChecks)
     target = TypedTarget(session, cluster)
     result: SyncResult
     if choose_sources(session.connection.context, request, cluster).compares:  # the file holds only one of the two
-        all_clusters = _clusters(session, (deadline - session.age()) / 2)  # first: a frozen HSM uses all the time
+        all_clusters = _clusters(session, seconds_left() / 2)  # first: a frozen HSM uses all the time
         result = checks.compare(target, request, target.show_progress)
     else:
         result = checks.check(target, request)

@@ -19,7 +19,7 @@ from hsmctl.base.settings.hints import config_set
 from hsmctl.base.text_format import some
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
-from hsmctl.cli.verb import Noun, typed, verb
+from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import View
 from hsmctl.connection import is_stored
 from hsmctl.password.places import PasswordPlaces
@@ -36,7 +36,6 @@ from hsmctl.sync.rules.replicas.baseline import baseline
 from hsmctl.sync.rules.replicas.comparison import only_cluster
 from hsmctl.sync.rules.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
 from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult
-from hsmctl.sync.rules.time_limits import COMPARISON_HELP, DEEP_HELP, SHORTEST_SECONDS
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 T = TypeVar("T")
@@ -79,7 +78,7 @@ _EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
     metavar="NAME",
     help="Client host to ask. Default: the first that serves the cluster.",
 )
-@timeout_option("10s", show_default=f"3m for a cluster; else {COMPARISON_HELP}; {DEEP_HELP}")
+@timeout_option()
 @click.option(
     "--require-keys",
     is_flag=True,
@@ -117,7 +116,6 @@ def check_sync(
     session: Session,
     cluster: str | None,
     names: tuple[str, ...],
-    deadline: float,
     require: str | None,
     require_scope: str | None,
     min_copies: int | None,
@@ -157,7 +155,6 @@ def check_sync(
             copies=min_copies or 0,
             baseline=load(baseline_file) if baseline_file else None,
         ),
-        seconds=deadline if typed("deadline") else None,
     )
     if all_clusters and cluster:
         raise UsageError("--all-clusters", "a cluster was named too", "leave out one of the two")
@@ -203,9 +200,8 @@ def _check_all_clusters(session: Session, request: SyncRequest) -> int:
         session.check_account()
         session.account().clusters()
 
-    deadline = connection.clock.monotonic() + (request.seconds or SHORTEST_SECONDS) - session.age()
-    within(read_clusters, "AWS", clock=connection.clock, deadline=deadline)
-    outcomes = connection.use(AllClusterChecks).check(request, session.age())
+    within(read_clusters, "AWS", clock=connection.clock)
+    outcomes = connection.use(AllClusterChecks).check(request)
     warnings = unmatched_sections(connection.context, connection.account.listed_so_far())
     if len(connection.context.tokens) > 1:
         warnings += ("The context's tokens were not compared with each other; that needs a check without the option",)

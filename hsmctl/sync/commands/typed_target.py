@@ -19,12 +19,6 @@ class TypedTarget:
 
     session: Session
     cluster_id: str | None
-    repeats: bool = False
-    """Whether the command checks more than once, so that its time limit does not count from its start."""
-
-    def age(self) -> float:
-        """The seconds since the command started, if they count."""
-        return 0.0 if self.repeats else self.session.age()
 
     def cluster(self) -> Cluster:
         """The named cluster, that of the context's only token, or the only cluster."""

@@ -18,7 +18,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
-from hsmctl.cli.verb import typed, verb
+from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.check_sources import choose_sources
@@ -29,7 +29,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import CoverageFinding, Evidenc
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
 from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult, SyncResult
-from hsmctl.sync.rules.time_limits import COMPARISON_HELP
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 
@@ -150,7 +149,7 @@ class ChangeRow:
 )
 @click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="What to read, as in sync check.")
 @click.option("--every", type=Seconds(), default="60s", show_default=True, help="Time from one check to the next.")
-@timeout_option("10s", "Time limit for each check.", show_default=f"3m for a cluster; else {COMPARISON_HELP}")
+@timeout_option(says="Time limit for each check.")
 @click.option(
     "--count", type=click.IntRange(min=1), help="Stop after this many checks, with the exit code of the last one."
 )
@@ -160,7 +159,6 @@ def watch_sync(
     names: tuple[str, ...],
     via: str | None,
     every: float,
-    deadline: float,
     count: int | None,
 ) -> int:
     """Repeat `sync check`, and print one line whenever the result changes.
@@ -174,10 +172,9 @@ def watch_sync(
     context = session.connection.context
     if via is None and context.conveniences.hsms_are_tokens and not context.tokens:
         via = LAB_NODE
-    seconds = deadline if typed("deadline") else None
-    request = SyncRequest(via=via, names=names, reads_tokens=bool(names), seconds=seconds, in_background=True)
+    request = SyncRequest(via=via, names=names, reads_tokens=bool(names), in_background=True)
     reads_only_keys = not choose_sources(context, request, cluster).levels
-    target = TypedTarget(session, cluster, repeats=True)
+    target = TypedTarget(session, cluster)
 
     def check() -> SyncResult:
         return session.connection.use(SyncChecks).check(target, request, target.show_progress)

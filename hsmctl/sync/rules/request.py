@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hsmctl.sync.rules.time_limits import SHORTEST_SECONDS
-
 if TYPE_CHECKING:
     from hsmctl.sync.rules.replicas.baseline import Baseline
 
@@ -46,8 +44,6 @@ class SyncRequest:
     """The command that asks."""
     requirements: Requirements = Requirements()
     seconds: float | None = None
-    """The time limit; None for one that fits the sources."""
-    shortest_seconds: float = SHORTEST_SECONDS
-    """The least that such a limit gives to a comparison."""
+    """Its share of the time limit; None for all that is left."""
     in_background: bool = False
     """Whether the program goes on after the check, so that no alarm may end it."""

@@ -19,6 +19,7 @@ from hsmctl.agent.boot import BOOT, PYTHONS
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.errors import Unreachable, reason
 from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, deadline_for_answer
 from hsmctl.token.io.address import RemoteAddress
 from hsmctl.token.rules.agent_host import NoPython, newer_python_fix
 
@@ -99,7 +100,7 @@ def open_remote(address: RemoteAddress, hosts: Hosts, deadline: float, python: s
     with ExitStack() as unless_started:
         host = unless_started.enter_context(closing(hosts(address.host, deadline)))
         process = _start_python(host, python, deadline)
-        process.send(_program(host.name, MODULES, header), deadline)
+        process.send(_program(host.name, MODULES, header), deadline_for_answer(deadline))
         unless_started.pop_all()
     return RemoteChannel(host, process, deadline)
 
@@ -117,7 +118,8 @@ def describe_python(
     try:
         process = _start_python(host, python, deadline)
         process.send(_program(host.name, PACKAGE_MODULES, header) + b"".join(wheels), deadline)
-        answer: Mapping[str, Any] = json.loads(_read_through(process, b"}\n", deadline).splitlines()[-1])
+        printed = _read_through(process, b"}\n", deadline_for_answer(deadline, LONG_SILENCE_SECONDS))
+        answer: Mapping[str, Any] = json.loads(printed.splitlines()[-1])
     except (OSError, ValueError) as error:
         host.retire()
         fix = f"check the load of {host.name} and the connection to it"
@@ -128,7 +130,7 @@ def describe_python(
 def _start_python(host: Host, python: str, deadline: float) -> Process:
     """Start the host's best Python, or the one that its settings name; it waits for a program."""
     process = host.open_process((*COMMAND, *((python,) if python else PYTHONS)), deadline)
-    line = _read_through(process, b"\n", deadline).decode(errors="replace").partition("\n")[0]
+    line = _read_through(process, b"\n", deadline_for_answer(deadline)).decode(errors="replace").partition("\n")[0]
     if not line:
         return process
     system, _, rest = line.partition(",")

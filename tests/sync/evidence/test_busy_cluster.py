@@ -19,7 +19,6 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.time_limits import comparison_seconds, each_hsm_seconds
 
 MINUTE = timedelta(minutes=1)
 GENERATE = "CN_GENERATE_KEY"
@@ -337,12 +336,6 @@ def test_a_new_key_blocks_the_removal_of_every_hsm(world, leaving):
     assert "may hold the last copy" in hsmctl(world, *removal).out
     world.history.memories.clear()
     assert "may hold the last copy" in hsmctl(world, *removal).out, "only its verdict"
-
-
-def test_default_time_limits_grow_with_the_hsms():
-    assert [comparison_seconds(hsms, deep=False) for hsms in (3, 32)] == [10, 64]
-    assert [comparison_seconds(hsms, deep=True) for hsms in (3, 32)] == [180, 320]
-    assert [each_hsm_seconds(hsms) for hsms in (3, 32)] == [180, 640]
 
 
 @pytest.mark.parametrize("rate", RATES)

@@ -1,0 +1,97 @@
+"""Decides how long a request waits for AWS, and when an endpoint counts as dead. The methods are botocore's events."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+from hsmctl.aws.foreign_answers import iam_action
+from hsmctl.base.errors import TimedOut
+from hsmctl.base.time_limit import DEAD_FOR_SECONDS, SILENCE_SECONDS, current_limit, patience, timed_out
+
+if TYPE_CHECKING:
+    from botocore.awsrequest import AWSPreparedRequest
+    from botocore.client import BaseClient
+    from botocore.model import OperationModel
+
+_FIRST_TRY = 10.0
+"""Seconds after which a read is sent again on a new connection, because firewalls drop idle ones without a word."""
+SHORTEST_WAIT = 1.0
+"""Seconds that AWS always has to answer."""
+_SHARE_OF_LIMIT = 0.8
+"""The part of --timeout in which AWS must answer; the rest is for starting and printing."""
+_GIVE_UP_AT = "hsmctl:give-up-at"
+"""The key in the context of a request for its silence, and the monotonic time at which that is over."""
+
+
+class Silences:
+    """The silences of the endpoints of one session."""
+
+    def __init__(self, first_answer_seconds: float) -> None:
+        """`first_answer_seconds` is the silence that is allowed before any endpoint has answered."""
+        self._first_answer_seconds = first_answer_seconds
+        self._has_answered = False
+        self._dead: dict[tuple[str, str], tuple[float, TimedOut]] = {}
+        """By service and region, until when requests fail at once, and with which error."""
+
+    def watch(self, client: BaseClient, tries: int) -> None:
+        """Apply the time limit to every request of a client that reads."""
+        endpoint = (client.meta.service_model.service_name, client.meta.region_name)
+
+        def before_send(request: AWSPreparedRequest, **_: object) -> None:
+            self._set_timeout(getattr(request, "context", {}), may_repeat=tries > 1)
+
+        def after_try(request_dict: dict[str, Any], **outcome: Any) -> None:  # noqa: ANN401 - botocore's
+            self._after_try(endpoint, request_dict["context"], outcome["caught_exception"], outcome["operation"])
+
+        client.meta.events.register("before-call.*.*", lambda **_: self._refuse_if_dead(endpoint))
+        client.meta.events.register("before-send.*.*", before_send)
+        client.meta.events.register_first("needs-retry.*.*", after_try)
+
+    def _refuse_if_dead(self, endpoint: tuple[str, str]) -> None:
+        """Spare a command with many requests a whole silence for each."""
+        if endpoint in self._dead:
+            until, error = self._dead[endpoint]
+            if time.monotonic() < until:
+                raise error
+
+    def _set_timeout(self, context: dict[str, Any], *, may_repeat: bool) -> None:
+        now = time.monotonic()
+        if _GIVE_UP_AT in context:
+            _, give_up_at = context[_GIVE_UP_AT]
+            context["read_timeout"] = max(SHORTEST_WAIT, give_up_at - now)
+            return
+        silence = self._allowed_silence()
+        context[_GIVE_UP_AT] = (silence, now + silence)
+        context["read_timeout"] = min(_FIRST_TRY, silence) if may_repeat else silence
+
+    def _allowed_silence(self) -> float:
+        """Return the seconds for all tries of a request. --timeout does not extend them if nothing ever answered."""
+        limit = current_limit()
+        if limit.typed is None:
+            return SILENCE_SECONDS if self._has_answered else self._first_answer_seconds
+        silence = patience() if self._has_answered else SILENCE_SECONDS
+        return min(silence, max(SHORTEST_WAIT, _SHARE_OF_LIMIT * limit.left))
+
+    def _after_try(
+        self, endpoint: tuple[str, str], context: dict[str, Any], failure: Exception | None, operation: OperationModel
+    ) -> None:
+        """End the tries if the silence is over.
+
+        Raises:
+            TimedOut: it is over.
+        """
+        from botocore.exceptions import ReadTimeoutError
+
+        if failure is None:
+            self._has_answered = True
+            context.pop(_GIVE_UP_AT, None)  # a try after throttling has a silence of its own
+        if not isinstance(failure, ReadTimeoutError) or _GIVE_UP_AT not in context:
+            return
+        silence, give_up_at = context[_GIVE_UP_AT]
+        now = time.monotonic()
+        if now + SHORTEST_WAIT < give_up_at:
+            return
+        error = timed_out(iam_action(operation), silence=silence, fix="check the network and the endpoint")
+        self._dead[endpoint] = (now + min(silence, DEAD_FOR_SECONDS), error)
+        raise error from failure
