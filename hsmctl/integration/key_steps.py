@@ -26,7 +26,7 @@ from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, name_of
 from hsmctl.key.certificate_issuer import CertificateIssuer
 from hsmctl.key.certificates import KeyCertificates
-from hsmctl.key.io.certificates import alternative_names
+from hsmctl.key.io.alternative_names import alternative_names
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.rules.change_steps import KeyAction

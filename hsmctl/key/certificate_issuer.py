@@ -47,7 +47,8 @@ class CertificateIssuer(Service):
                 token, key, from_file or certificates.stored_for(replica, token, key)
             )
             chain = [bytes(certificate.template["value"]) for certificate in (ca_certificate, *from_file)]
-            issued = request.issue(chain, signer(token, key), self.clock.now())
-        fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.profile, "names": issued.names}
-        self.journal.append("certificate-issued", {**fields, "certificate": issued.facts})
+            stored_issuers = [] if from_file else certificates.stored_issuers(token, chain[0])
+            issued = request.issue(chain, signer(token, key), self.clock.now(), stored_issuers)
+        fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.purposes[0], "names": issued.names}
+        self.journal.append("certificate-issued", {**fields, "purposes": order.purposes, "certificate": issued.facts})
         return issued

@@ -20,6 +20,7 @@ from hsmctl.key.io.certificates import (
     signing_request,
     validity_period,
 )
+from hsmctl.key.io.chains import chain_of, is_self_signed
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.key_pairs import (
     known_public_key,
@@ -204,6 +205,13 @@ class KeyCertificates(Service):
             KeyFormats().certificates(token.objects.values(certificate).get("value", b""))[0]
             for certificate in certificates
         ]
+
+    def stored_issuers(self, token: Token, der: bytes) -> list[bytes]:
+        """Return the certificates on a token that have issued this one or its issuers, DER."""
+        if is_self_signed(der):
+            return []
+        stored = (token.objects.values(key).get("value", b"") for key in token.objects.find({"class": 1}))
+        return chain_of(der, [other for other in stored if certified_key(other)], self.clock.now())[1:]
 
     def certificate_of_key(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> str:
         """Return the current certificate of a private key on its token, PEM.

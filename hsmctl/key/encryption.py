@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from dataclasses import replace
+from itertools import chain, product
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
@@ -14,13 +15,14 @@ from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.io.key_parsing import AES_BYTES
 from hsmctl.key.io.public_keys import rsa_encrypted
-from hsmctl.key.refusals import explained_use, wrong_input
+from hsmctl.key.refusals import explained_use
 from hsmctl.key.rules.algorithm_options import CipherOptions, check_key_type
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import (
     GCM_IV_BYTES,
     GCM_MOST,
     GCM_TAG_BYTES,
+    HASHES,
     Piece,
     at_most,
     cbc_decrypted,
@@ -151,9 +153,12 @@ def _limit(hsm: CloudHsm, use: str, options: CipherOptions) -> Limit | None:
     """Why CloudHSM cannot do it. Local padding needs only raw RSA."""
     if (use, options.algorithm) == ("encrypt", "aes-gcm") and options.iv_size != GCM_IV_BYTES:
         return _OWN_IV
-    if options.algorithm.startswith("rsa") and not options.local_padding:
-        return hsm.using(options.rsa())
-    return None
+    if not options.algorithm.startswith("rsa") or options.local_padding:
+        return None
+    limit = hsm.using(options.rsa())
+    if limit and options.mgf:
+        return Limit(limit.why, "keep the options and add --local-padding")
+    return limit
 
 
 def _use(token: Token, use: str, key: Key, data: bytes, mechanism: Mechanism) -> KeyOutput:
@@ -200,11 +205,17 @@ def _rsa_decrypt(token: Token, key: Key, parts: Iterable[bytes], options: Cipher
         raise Conflict(f"cannot decrypt with {key.identity}", why, "check the file and the key")
     if not options.local_padding:
         return _use(token, "decrypt", key, data, options.rsa()).data
-    block = _use(token, "decrypt", key, data, Mechanism(name="RSA_X_509")).data
-    message = oaep_message(block.rjust(len(data), b"\0"), options.rsa())
-    if message is None:
-        raise Conflict(f"cannot decrypt with {key.identity}", *wrong_input(options.rsa()))
-    return message
+    block = _use(token, "decrypt", key, data, Mechanism(name="RSA_X_509")).data.rjust(len(data), b"\0")
+    message = oaep_message(block, options.rsa())
+    if message is not None:
+        return message
+    what = f"cannot decrypt with {key.identity}"
+    for digest, mgf in product(HASHES, HASHES):
+        if oaep_message(block, replace(options.rsa(), hash=digest, mgf=mgf)) is not None:
+            fix = f"--hash {digest} --mgf-hash {mgf} --local-padding"
+            raise Conflict(what, "the data was encrypted with other hashes", fix)
+    why = "wrong key or OAEP label, or the data was modified"
+    raise Conflict(what, why, "use the same key and options that produced the file")
 
 
 def _modulus_size(key: Key) -> int:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
+from itertools import count
+from typing import TypeVar
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
@@ -23,6 +25,7 @@ from hsmctl.key.rules.import_templates import (
     ImportOptions,
     certificate_templates,
     import_template,
+    issuer_label,
     public_template,
 )
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
@@ -35,6 +38,7 @@ from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
 
+T = TypeVar("T")
 _NO_PLAINTEXT = frozenset(
     {
         "CKR_TEMPLATE_INCONSISTENT",
@@ -49,6 +53,8 @@ _NO_PLAINTEXT = frozenset(
 """Return values of tokens that accept no unencrypted secret keys."""
 
 _KEY_WRAP = Mechanism(name="AES_KEY_WRAP_PAD")
+_WRITE_SECONDS = 1.0
+"""CloudHSM stores one certificate a second, and libraries before 5.18 fail instead of waiting."""
 _KIND = ("class", "key_type")
 _EDWARDS = 0x40
 _MONTGOMERY = 0x41
@@ -74,7 +80,7 @@ class KeyImportExport(Service):
             unwrap_words(_KEY_WRAP, template, wanted.access)  # refuses a type or label before anything is created
         limits = self.use(CloudHsmLimits)
         limits.check(replicas, f"import {imported.says}", lambda hsm: hsm.storing(template))
-        with _key_alone_advised():
+        with _key_alone_advised(imported):
             for certificate in certificate_templates(imported, wanted):
                 limits.check(replicas, "import the certificates", partial(CloudHsm.storing, template=certificate))
         break_glass = self.connection.check_may_write()
@@ -87,7 +93,7 @@ class KeyImportExport(Service):
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
             with (
                 creating(wanted.label),
-                _certificates_stored(replica, token, imported, wanted) as certificates,
+                self._certificates_stored(replica, token, imported, wanted) as certificates,
                 explained_storage(replica, token, imported.object_class),
                 self._public_half(replica, token, imported, wanted),
             ):
@@ -99,6 +105,72 @@ class KeyImportExport(Service):
             return key, *certificates
 
         return self.connection.token_opener.change(replicas, seconds, work)
+
+    def import_chain(
+        self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions, *, seconds: float
+    ) -> tuple[Key, ...]:
+        """Store a certificate and its issuers, all or nothing; those that are stored already are kept and returned.
+
+        Raises:
+            Conflict: Another certificate has the label, or the id belongs to another key.
+            DeviceError: The token refused.
+        """
+        for template in certificate_templates(imported, wanted):
+            self.use(CloudHsmLimits).check(
+                replicas, "import the certificates", partial(CloudHsm.storing, template=template)
+            )
+        break_glass = self.connection.check_may_write()
+
+        def work(replica: Replica, token: Token) -> tuple[Key, ...]:
+            if _same_certificate(token, import_template(imported, wanted)) is None:
+                check_name_is_free(self.connection, token, replica, wanted, imported.object_class)
+                _check_same_pair(replica, token, imported, wanted)
+            fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id}
+            details = {"class": imported.object_class, "algorithm": imported.says, "break_glass": break_glass}
+            self.journal.append("key-import", {**fields, **details})
+            with creating(wanted.label), self._certificates_stored(replica, token, imported, wanted) as certificates:
+                stored = tuple(certificates)
+            self.journal.append("key-imported", fields)
+            return stored
+
+        return self.connection.token_opener.change(replicas, seconds, work)
+
+    @contextmanager
+    def _certificates_stored(
+        self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions
+    ) -> Iterator[list[Key]]:
+        """Store a certificate and its issuers, and delete the new ones if one of them or their key is refused.
+
+        They come before the key, so that an interrupted import can be repeated.
+        """
+        certificates = []
+        created: list[Key] = []
+        try:
+            with _key_alone_advised(imported), explained_storage(replica, token, ObjectClass.CERTIFICATE):
+                for index, template in enumerate(certificate_templates(imported, wanted)):
+                    certificate = _same_certificate(token, template)
+                    if certificate is None:
+                        if index and imported.object_class is ObjectClass.CERTIFICATE:
+                            template["label"] = _free_issuer_label(token, wanted.label, index)
+                        _check_certificate_label(replica, token, template, wanted)
+                        certificate = self._retry_if_throttled(token, partial(token.objects.create, template))
+                        created.append(certificate)
+                    certificates.append(certificate)
+            yield certificates
+        except (Conflict, DeviceError):
+            for certificate in created:
+                self._retry_if_throttled(token, partial(token.objects.destroy, certificate))
+            raise
+
+    def _retry_if_throttled(self, token: Token, write: Callable[[], T]) -> T:
+        """Write to certificate storage, and once more if CloudHSM may have refused because of its rate limit."""
+        try:
+            return write()
+        except DeviceError as error:
+            if error.ckr != "CKR_FUNCTION_FAILED" or not token.objects.describe().is_cloudhsm:
+                raise
+        self.clock.sleep(_WRITE_SECONDS)
+        return write()
 
     @contextmanager
     def _public_half(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> Iterator[None]:
@@ -154,30 +226,10 @@ class KeyImportExport(Service):
             return narrowed(token, key, attributes)
 
 
-@contextmanager
-def _certificates_stored(
-    replica: Replica, token: Token, imported: Imported, wanted: ImportOptions
-) -> Iterator[list[Key]]:
-    """Store the certificates that came with a key, and delete the new ones if one of them or the key is refused.
-
-    They come before the key, so that an interrupted import can be repeated.
-    """
-    certificates = []
-    created = []
-    try:
-        with _key_alone_advised(), explained_storage(replica, token, ObjectClass.CERTIFICATE):
-            for template in certificate_templates(imported, wanted):
-                certificate = _same_certificate(token, template)
-                if certificate is None:
-                    _check_certificate_label(replica, token, template, wanted)
-                    certificate = token.objects.create(template)
-                    created.append(certificate)
-                certificates.append(certificate)
-        yield certificates
-    except (Conflict, DeviceError):
-        for certificate in created:
-            token.objects.destroy(certificate)
-        raise
+def _free_issuer_label(token: Token, label: bytes, first_number: int) -> bytes:
+    """The first numbered label that no certificate has; after a renewal, the old issuers may still be stored."""
+    labels = (issuer_label(label, number) for number in count(first_number))
+    return next(candidate for candidate in labels if not token.objects.find({"class": 1, "label": candidate}))
 
 
 def _same_certificate(token: Token, template: Mapping[str, Value]) -> Key | None:
@@ -207,12 +259,13 @@ def _fingerprint(certificate: Mapping[str, Value]) -> bytes:
 
 
 @contextmanager
-def _key_alone_advised() -> Iterator[None]:
+def _key_alone_advised(imported: Imported) -> Iterator[None]:
     """If a token does not take the certificates of a file, name the way around that."""
     try:
         yield
     except (DeviceError, UsageError) as error:
-        error.hint += "; to import only the key, add --kind private"
+        if imported.object_class is ObjectClass.PRIVATE:
+            error.hint += "; to import only the key, add --kind private"
         raise
 
 

@@ -29,6 +29,10 @@ _ON_CLOUDHSM = {
 }
 _NO_CURVE = ("CKR_CURVE_NOT_SUPPORTED", "CKR_DOMAIN_PARAMS_INVALID")
 _CURVES = Command("token doctor", cluster=SAME_CLUSTER) + " tests each curve"
+SAME_MASK_HINT = (
+    "a key that was wrapped with two hashes, as Java does by default, must be wrapped again with one: in Java, pass an "
+    "OAEPParameterSpec with MGF1ParameterSpec.SHA256"
+)
 _Cause = tuple[str, str]
 """Why, and the next step."""
 
@@ -68,14 +72,21 @@ def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Ite
         raise DeviceError(f"cannot {use} with {key.identity}", f"{why} ({error.ckr})", fix, ckr=error.ckr) from error
 
 
-def wrong_input(mechanism: Mechanism) -> _Cause:
-    """Return what can be wrong if data does not decrypt; the result does not show which."""
+def wrong_input(use: str, mechanism: Mechanism) -> _Cause:
+    """Return what can be wrong if data does not decrypt or unwrap; the result does not show which."""
     inputs = "key or algorithm"
+    fix = "use the same key and options that produced the file"
     if mechanism.name.endswith("GCM"):
         inputs = "key, IV or additional authenticated data (AAD)"
     elif mechanism.name in _OAEP:
         inputs = "key, hash or OAEP label"
-    return f"wrong {inputs}, or the data was modified", "use the same key and options that produced the file"
+        if use == "decrypt":
+            fix += "; --local-padding finds the hashes, and data from Java needs --mgf-hash sha1 --local-padding"
+        else:
+            fix += f"; {SAME_MASK_HINT}"
+    elif "AES_KEY_WRAP" in mechanism.name:
+        fix += ": --algorithm aes-pkcs5-pad for CloudHSM's PKCS#5 padding, aes-kwp for zero padding, aes-kw for none"
+    return f"wrong {inputs}, or the data was modified", fix
 
 
 def _check_label(token: Token, mechanism: Mechanism) -> None:
@@ -111,7 +122,7 @@ def _cause(token: Token, use: str, key: Key, mechanism: Mechanism, ckr: str) -> 
         why = f"{PKCS1_IN_FIPS.why}; in NON_FIPS mode this means a wrong key or modified data"
         return why, "have the data encrypted with --algorithm rsa-oaep"
     if use in ("decrypt", "unwrap") and ckr.startswith(_WRONG_DATA):
-        return wrong_input(mechanism)
+        return wrong_input(use, mechanism)
     if ckr == "CKR_KEY_SIZE_RANGE" and mechanism.name.endswith("HMAC"):
         return (
             f"{key.bits}-bit keys are not supported for {mechanism.name}",
@@ -147,7 +158,8 @@ def _refused_parameters(facts: TokenFacts, use: str, mechanism: Mechanism) -> _C
     if name in _OAEP and facts.is_softhsm:
         return "SoftHSM supports OAEP only with sha1 and without a label", f"--hash sha1{local_padding}"
     if other_mask:
-        return "the mask (MGF1) must use the same hash", f"omit --mgf-hash{local_padding}"
+        fix = SAME_MASK_HINT if use == "unwrap" else f"omit --mgf-hash{local_padding}"
+        return "the mask (MGF1) must use the same hash", fix
     if mechanism.label and facts.is_cloudhsm:
         return "CloudHSM supports OAEP only without a label", f"omit --oaep-label{local_padding}"
     if name in _OAEP:

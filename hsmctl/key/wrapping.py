@@ -14,11 +14,12 @@ from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creation import creating
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import check_name_is_free, narrowed
-from hsmctl.key.refusals import explained_use, missing_attributes_error
+from hsmctl.key.refusals import SAME_MASK_HINT, explained_use, missing_attributes_error
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes, import_template
 from hsmctl.key.rules.wrap_options import WrapOptions, rsa_block_size
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap, by_token_name, parse_wrapped_file, wrapped_file
+from hsmctl.key.unwrapped_keys import UnwrappedKey, check_no_padding, unpadded_bytes, with_size_and_check_value
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES, new_iv
 from hsmctl.token.rules.cloudhsm import CloudHsm, Limit
@@ -133,11 +134,12 @@ class KeyWrapping(Service):
         wanted: ImportOptions,
         *,
         seconds: float,
-    ) -> tuple[Key, str]:
-        """Create a key from wrapped data; return it and the algorithm.
+    ) -> UnwrappedKey:
+        """Create a key from wrapped data.
 
         Raises:
-            Conflict: The label or id is already in use, or the token gives the key more rights (`narrowed`).
+            Conflict: The label or id is already in use, padding would become part of the key, or the token gives the
+                key more rights (`narrowed`).
             DeviceError: The token cannot unwrap the data.
         """
         secret = kind in (KeyKind.AES, KeyKind.GENERIC)
@@ -149,13 +151,30 @@ class KeyWrapping(Service):
         }
 
         def limit(hsm: CloudHsm) -> Limit | None:
-            return hsm.using(options.oaep) or hsm.storing(template)
+            if refusal := hsm.using(options.oaep):
+                return Limit(refusal.why, SAME_MASK_HINT)
+            return hsm.storing(template)
 
         self.use(CloudHsmLimits).check(replicas, "unwrap the key", limit)
         break_glass = self.connection.check_may_write()
         content = options.iv + binary_of(data)
 
-        def work(replica: Replica, token: Token) -> tuple[Key, str]:
+        def create(replica: Replica, token: Token, unwrapping: Key, mechanism: Mechanism) -> Key:
+            if wanted.access.has_quorum:
+                access = self.use(NewKeyAccess)
+                with creating(wanted.label):
+                    key = access.unwrap(replica, token, unwrapping, content, mechanism, template, wanted.access)
+                    return narrowed(token, key, template)
+            token_mechanism, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), content)
+            try:
+                with creating(wanted.label), explained_use(token, "unwrap", unwrapping, token_mechanism):
+                    return narrowed(token, token.uses.unwrap(unwrapping, wrapped, token_mechanism, template), template)
+            except DeviceError as error:
+                if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
+                    raise
+                raise missing_attributes_error(replica, kind, error) from error
+
+        def work(replica: Replica, token: Token) -> UnwrappedKey:
             check_name_is_free(self.connection, token, replica, wanted, object_class)
             unwrapping = find_one(token, by, _UNWRAPS, replica.name)
             algorithm = options.algorithm_to_unwrap(content, unwrapping)
@@ -163,20 +182,11 @@ class KeyWrapping(Service):
             check_key_type(unwrapping, mechanism.name.removeprefix("CLOUDHSM_"))
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(unwrapping.identity)}
             self.journal.append("key-unwrap", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
-            if wanted.access.has_quorum:
-                access = self.use(NewKeyAccess)
-                with creating(wanted.label):
-                    key = access.unwrap(replica, token, unwrapping, content, mechanism, template, wanted.access)
-                    return narrowed(token, key, template), algorithm
-            token_mechanism, wrapped = parse_wrapped_file(by_token_name(token.objects.describe(), mechanism), content)
-            try:
-                with creating(wanted.label), explained_use(token, "unwrap", unwrapping, token_mechanism):
-                    key = token.uses.unwrap(unwrapping, wrapped, token_mechanism, template)
-                    return narrowed(token, key, template), algorithm
-            except DeviceError as error:
-                if error.ckr != "CKR_TEMPLATE_INCOMPLETE":
-                    raise
-                raise missing_attributes_error(replica, kind, error) from error
+            length = unpadded_bytes(mechanism, kind, content)
+            warnings = () if length is None else check_no_padding(token, unwrapping, content, kind)
+            key = create(replica, token, unwrapping, mechanism)
+            measured = with_size_and_check_value(token, key, length)
+            return UnwrappedKey(key=key, measured=measured, algorithm=algorithm, warnings=warnings)
 
         return self.connection.token_opener.change(replicas, seconds, work)
 

@@ -27,6 +27,8 @@ from hsmctl.lab.slow_profile import SlowProfile
 from hsmctl.lab.workload import Workload
 
 SETTLE_SECONDS = 60.0
+_LONGEST_PIN = 32
+"""Bytes of a PIN that libp11 takes, which OpenSSL's engine and nginx use."""
 _PASSWORD_BYTES = 18
 """24 characters: with the crypto user's name, a PIN has 31, and libp11 reads at most 32 (its eng_back.c)."""
 
@@ -149,11 +151,14 @@ class SupervisorCalls:
 
     def _clone_for(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
         order = CloneOrder(name=wanted["name"], out=wanted["out"], **wanted["user"])
-        return self._fleet.cloner.clone_for(order, f"{CRYPTO_USER}:{self._password(CRYPTO_USER)}").described()
+        password = self._password(CRYPTO_USER)
+        if len(f"{CRYPTO_USER}:{password}".encode()) > _LONGEST_PIN:
+            password = secrets.token_urlsafe(_PASSWORD_BYTES)
+        return self._fleet.cloner.clone_for(order, f"{CRYPTO_USER}:{password}").described()
 
     def _password(self, user: str) -> str:
-        """The password of a user in this lab, created when it is first needed."""
+        """The password of a user in this lab, created when it is first needed. hsmctl saves one with a line end."""
         path = self._lab.secret(user)
         if not path.exists():
             write_private(path, secrets.token_urlsafe(_PASSWORD_BYTES).encode())
-        return path.read_text()
+        return path.read_text().rstrip("\r\n")

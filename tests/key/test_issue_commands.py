@@ -73,3 +73,91 @@ def test_a_refusal_names_its_cause_and_issues_nothing(world, line, code, says):
     before = world.recorded()
     world.key(f"issue {line}", code, says)
     assert world.recorded() == before
+
+
+def request_with(name, *extensions):
+    """Write the request NAME.csr of another program, for the host node.test."""
+    options = " ".join(f"-addext {extension}" for extension in extensions)
+    openssl(f"req -newkey ed25519 -nodes -keyout {name}.key -subj /CN=node.test {options} -out {name}.csr")
+
+
+def warnings_of(world, line):
+    return "\n".join(world.key(f"{line} -o json").document["warnings"])
+
+
+@pytest.mark.parametrize("purpose", ["sslserver", "sslclient"])
+def test_a_stored_certificate_serves_both_tls_uses(world, purpose):
+    world.key(f"issue issuing web.csr --for server --for client --chain --out {purpose}.pem", says="server and client")
+    world.key(f"cert import {purpose}.pem --key web --label {purpose}")
+    Path("stored.pem").write_bytes(world.made(f"cert export {purpose}"))
+    openssl(f"verify -x509_strict -CAfile root.pem -untrusted issuing.pem -purpose {purpose} stored.pem")
+
+
+@pytest.mark.parametrize(
+    ("extension", "options", "says"),
+    [
+        ("extendedKeyUsage=serverAuth,clientAuth", "", "client use, which was left out"),
+        ("extendedKeyUsage=serverAuth,clientAuth", "--for client", "issue it with --for server --for client"),
+        ("extendedKeyUsage=codeSigning", "", "issue it with --for code-signing"),
+        ("extendedKeyUsage=serverAuth,timeStamping", "", "timeStamping, which hsmctl does not issue"),
+        ("keyUsage=digitalSignature,nonRepudiation", "", "nonRepudiation, which hsmctl does not issue"),
+        ("tlsfeature=status_request", "", "tlsfeature, which hsmctl does not issue"),
+        ("basicConstraints=CA:TRUE", "", "--for ca"),
+    ],
+)
+def test_a_warning_names_what_was_left_out(world, extension, options, says):
+    request_with("asking", extension)
+    assert says in warnings_of(world, f"issue issuing asking.csr --days 9 {options}")
+
+
+def test_a_request_that_gets_what_it_asks_for_has_no_warning(world):
+    request_with("usual", "extendedKeyUsage=serverAuth,clientAuth", "keyUsage=digitalSignature,keyEncipherment")
+    assert not warnings_of(world, "issue issuing usual.csr --days 9 --for server --for client")
+
+
+def test_a_request_for_code_signing_without_a_host_is_told_its_option(world):
+    openssl("req -newkey ed25519 -nodes -keyout k -subj /O=Releases -addext extendedKeyUsage=codeSigning -out code.csr")
+    world.key("issue issuing code.csr", ExitCode.USAGE, "give --for code-signing")
+
+
+def test_a_ca_has_no_other_purpose(world):
+    world.key("issue root issuing.csr --ca-cert root.pem --for ca --for server", ExitCode.USAGE, "no other purpose")
+
+
+def test_an_issuer_that_expires_earlier_is_named_from_a_file_and_from_the_token(world):
+    openssl("req -x509 -newkey ed25519 -nodes -keyout short.key -subj /CN=Short -days 20 -out short.pem")
+    world.key("generate ec --label lower")
+    world.key("csr lower --subject CN=Lower --out lower.csr")
+    openssl(
+        "req -in lower.csr -CA short.pem -CAkey short.key -days 900 -addext basicConstraints=CA:TRUE -out lower.pem"
+    )
+    Path("answer.pem").write_bytes(Path("lower.pem").read_bytes() + Path("short.pem").read_bytes())
+    assert "CN=Short expires earlier" in warnings_of(world, "issue lower web.csr --ca-cert answer.pem")
+    world.key("cert import answer.pem --key lower --chain")
+    assert "CN=Short expires earlier" in warnings_of(world, "issue lower web.csr")
+    assert not warnings_of(world, "issue lower web.csr --days 19 --chain")
+
+
+def test_names_of_other_kinds_are_text(world):
+    request_with(
+        "person", "subjectAltName=otherName:1.3.6.1.4.1.311.20.2.3;UTF8:ann@corp.test,RID:1.2.3,email:a@b.test"
+    )
+    names = world.key("issue issuing person.csr --for client -o json").document["data"]["names"]
+    assert names == ["UPN:ann@corp.test", "RID:1.2.3", "a@b.test"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    ["--uri spiffe://corp.test/web --email ops@corp.test", "--host URI:spiffe://corp.test/web,email:ops@corp.test"],
+)
+def test_a_request_takes_uris_and_mail_addresses(world, options):
+    request = world.made(f"csr web --subject CN=web {options}")
+    text = tool(Path.cwd(), "openssl", "req", "-noout", "-text", stdin=request)
+    assert b"URI:spiffe://corp.test/web, email:ops@corp.test" in text
+
+
+@pytest.mark.parametrize(
+    "options", ["--uri corp.test/web", "--uri 'https://a b'", "--email ops", "--email ö@corp.test"]
+)
+def test_an_invalid_uri_or_mail_address_is_refused(world, options):
+    world.key(f"csr web --subject CN=web {options}", ExitCode.USAGE, "invalid")

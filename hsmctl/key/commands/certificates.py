@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import secrets
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -11,7 +12,8 @@ import click
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
-from hsmctl.base.text_format import brief
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import brief, counted
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -30,10 +32,11 @@ from hsmctl.key.commands.import_export import (
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.import_export import KeyImportExport
+from hsmctl.key.io.certificates import validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.token.rules.key import text
-from hsmctl.token.rules.key_data import Subject
+from hsmctl.token.rules.key_data import Imported, Subject
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
 
@@ -49,6 +52,7 @@ class TokenCertificateRow:
     serial: str
     not_before: str
     not_after: str
+    expired: bool
     authority: bool
     has_private: bool
     """Whether the token holds its private key."""
@@ -64,7 +68,20 @@ class CertificateList:
 
 
 def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Return the options that describe a certificate's subject."""
+    """Add the options that describe a certificate's subject; the command gets its names as `subject`."""
+
+    @functools.wraps(function)
+    def call(
+        session: Session,
+        *,
+        subject: str,
+        hosts: tuple[str, ...],
+        uris: tuple[str, ...],
+        emails: tuple[str, ...],
+        **typed: object,
+    ) -> int:
+        return function(session, subject=Subject(subject, hosts, uris, emails), **typed)
+
     hashes = ["sha256", "sha384", "sha512"]
     for option in (
         out_option,
@@ -76,6 +93,12 @@ def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
             callback=lambda _context, _option, name: name or "",
             help="Hash for the signature. Default: sha256; for P-384 sha384, for P-521 sha512.",
         ),
+        click.option(
+            "--email", "emails", cls=Rare, multiple=True, metavar="ADDRESS", help="Mail address. Can be repeated."
+        ),
+        click.option(
+            "--uri", "uris", cls=Rare, multiple=True, metavar="URI", help="URI, such as a SPIFFE id. Can be repeated."
+        ),
         click.option("--host", "hosts", multiple=True, metavar="NAME", help="DNS name or IP address. Can be repeated."),
         click.option(
             "--subject",
@@ -84,8 +107,8 @@ def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
             help="Subject name (RFC 4514), such as CN=www.example.com,O=Example.",
         ),
     ):
-        option(function)
-    return function
+        option(call)
+    return call
 
 
 @verb("csr", "hsmctl key csr tls-2027 --subject CN=www.example.com,O=Example --host www.example.com --out tls.csr")
@@ -93,14 +116,14 @@ def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
 @_subject_options
 @with_token_options
 def request_certificate(
-    session: Session, choice: TokenChoice, key: str, subject: str, hosts: tuple[str, ...], digest: str, out: Path | None
+    session: Session, choice: TokenChoice, key: str, subject: Subject, digest: str, out: Path | None
 ) -> int:
     """Create a certificate signing request for a key in a cluster or token."""
     name = choice.key_name(key)
     pem = session.connection.use(KeyCertificates).request(
-        choice.single_token(name.uri), name, Subject(subject, hosts), digest, seconds=choice.seconds
+        choice.single_token(name.uri), name, subject, digest, seconds=choice.seconds
     )
-    return session.show(REQUESTED, write_or_return(key, "csr", out, pem), warnings=_without_hosts("request", hosts))
+    return session.show(REQUESTED, write_or_return(key, "csr", out, pem), warnings=_without_names("request", subject))
 
 
 @verb(
@@ -120,8 +143,7 @@ def sign_own_certificate(
     session: Session,
     choice: TokenChoice,
     key: str,
-    subject: str,
-    hosts: tuple[str, ...],
+    subject: Subject,
     digest: str,
     out: Path | None,
     days: int,
@@ -131,23 +153,28 @@ def sign_own_certificate(
     """Create a self-signed certificate for a key in a cluster or token."""
     name = choice.key_name(key)
     pem = session.connection.use(KeyCertificates).self_signed(
-        choice.single_token(name.uri), name, Subject(subject, hosts), digest, days, ca=ca, seconds=choice.seconds
+        choice.single_token(name.uri), name, subject, digest, days, ca=ca, seconds=choice.seconds
     )
-    warnings = () if ca else _without_hosts("certificate", hosts)
+    warnings = () if ca else _without_names("certificate", subject)
     return session.show(SELFSIGNED, write_or_return(key, "certificate", out, pem), warnings=warnings)
 
 
-def _without_hosts(what: str, hosts: tuple[str, ...]) -> tuple[str, ...]:
+def _without_names(what: str, subject: Subject) -> tuple[str, ...]:
     """Return the warning that TLS clients would find no name to check."""
-    if hosts:
+    if subject.hosts or subject.uris or subject.emails:
         return ()
     return (f"the {what} has no subject alternative name (SAN), which a TLS server needs; add --host NAME",)
 
 
-@verb("import", "hsmctl key cert import tls.pem --label tls-2027 --key tls-2027")
+@verb(
+    "import",
+    "hsmctl key cert import tls.pem --label tls-2027 --key tls-2027",
+    "hsmctl key cert import answer.p7b --key releases --chain",
+)
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option("--label", help="Label of the certificate (CKA_LABEL). Default: the label of --key.")
 @click.option("--key", metavar="KEY", help="The certificate's key; the certificate gets the same id.")
+@click.option("--chain", is_flag=True, help="Also store its issuers from the file, as LABEL-ca-1 and so on.")
 @click.option(
     "--allow-duplicate", cls=Rare, is_flag=True, help="Store the certificate even if its label is already in use."
 )
@@ -164,11 +191,13 @@ def import_certificate(
     passphrase_file: Path | None,
     break_glass: str,
     *,
+    chain: bool,
     allow_duplicate: bool,
 ) -> int:
     """Store a certificate in a cluster or token. CloudHSM needs certificate storage (hsm2m only, 60 for each cluster).
 
-    Of a chain or a keystore, the certificate of --key is stored. A renewed certificate is stored beside the old one.
+    Of a chain or a keystore, the certificate of --key is stored, and with --chain its issuers too. A renewed
+    certificate is stored beside the old one.
     """
     if label is None and key is None:
         raise UsageError(
@@ -186,24 +215,51 @@ def import_certificate(
     replicas = choice.single_token()
     key_id = b""
     new_label = (label or "").encode(errors="surrogateescape")
-    imported = in_file[0]
     if name:
         owner, imported = connection.use(KeyCertificates).of_key(replicas, name, in_file, seconds=choice.seconds)
         key_id = owner.identity.key_id
         new_label = new_label or owner.identity.label
-    elif len(in_file) > 1:
-        raise UsageError(
-            "cannot choose a certificate",
-            f"{file} holds {len(in_file)} certificates",
-            "specify the matching key with --key KEY",
-        )
+    else:
+        imported = _only_certificate(file, in_file, chain=chain)
     wanted = ImportOptions(label=new_label, key_id=key_id, allow_duplicate=allow_duplicate)
-    (stored,) = connection.use(KeyImportExport).import_object(replicas, imported, wanted, seconds=choice.seconds)
-    if len(in_file) > 1:
-        session.out.say(f"note: the file has {len(in_file)} certificates; only the one that matches the key was stored")
+    with_issuers = KeyFormats().with_issuers(imported, in_file, connection.clock.now())
+    importer = connection.use(KeyImportExport)
+    if chain:
+        imported = with_issuers
+        stored, *issuers = importer.import_chain(replicas, imported, wanted, seconds=choice.seconds)
+    else:
+        stored, *issuers = importer.import_object(replicas, imported, wanted, seconds=choice.seconds)
+    _say_what_was_left_out(session, in_file, with_issuers.certificates, chain=chain)
     if name and not key_id:
         _advise_id(session, replicas[0], name, file)
-    return show_imported(session, choice, CERTIFICATE_IMPORTED, stored, imported.says)
+    warnings = validity_warnings(imported, connection.clock.now())
+    return show_imported(session, choice, CERTIFICATE_IMPORTED, stored, imported.says, None, issuers, warnings=warnings)
+
+
+def _only_certificate(file: str, in_file: Sequence[Imported], *, chain: bool) -> Imported:
+    """Return the certificate that a file is about, if no key says which that is."""
+    leaves = KeyFormats().leaves(in_file)
+    if len(in_file) == 1 or (chain and len(leaves) == 1):
+        return leaves[0]
+    hint = "specify the matching key with --key KEY"
+    if len(leaves) == 1:
+        hint += ", or store all with --chain"
+    raise UsageError("cannot choose a certificate", f"{file} holds {len(in_file)} certificates", hint)
+
+
+def _say_what_was_left_out(
+    session: Session, in_file: Sequence[Imported], in_chain: Sequence[Imported], *, chain: bool
+) -> None:
+    """Count the certificates of a file that were not stored; `in_chain` has the chosen one and its issuers."""
+    issuer_count = len(in_chain) - 1
+    if issuer_count and not chain:
+        session.out.say(
+            f"note: left out {counted(issuer_count, 'issuer')} of the certificate; Java and jarsigner need the whole "
+            "chain. To store it, repeat the command with --chain"
+        )
+    unrelated_count = len({certificate.template["value"] for certificate in in_file}) - len(in_chain)
+    if unrelated_count:
+        session.out.say(f"note: left out {counted(unrelated_count, 'certificate')} outside the key's chain")
 
 
 def _advise_id(session: Session, replica: Replica, key: KeyName, file: str) -> None:
@@ -242,11 +298,13 @@ def list_certificates(session: Session, choice: TokenChoice) -> int:
     replica, stored = session.connection.use(KeyCertificates).list_certificates(
         choice.single_token(), seconds=choice.seconds
     )
+    now = session.connection.clock.now()
     rows = tuple(
         TokenCertificateRow(
             label=text(certificate.key.identity.label),
             key_id=certificate.key.identity.key_id,
             has_private=certificate.has_private,
+            expired=certificate.facts.has_expired(now),
             **{name: getattr(certificate.facts, name) for name in _FACTS},
         )
         for certificate in stored
@@ -266,12 +324,18 @@ def _list_lines(listing: CertificateList, page: Page) -> Iterator[str]:
         Column(title="LABEL", cell=lambda row: brief(row.label) or "–", shrinks=True),
         Column(title="SUBJECT", cell=lambda row: brief(row.subject), shrinks=True),
         Column(title="ISSUER", cell=_issuer, shrinks=True),
-        Column(title="EXPIRES", cell=lambda row: row.not_after[:10]),
+        Column(title="EXPIRES", cell=_expiry_cell),
         Column(title="KEY", cell=_private_key_cell),
         Column(title="CA", cell=_authority_cell, wide=True),
         Column(title="SHA-256", cell=lambda row: row.sha256, wide=True),
     )
     yield from table(columns, listing.certificates, wide=page.wide, width=page.width)
+
+
+def _expiry_cell(row: TokenCertificateRow) -> str:
+    if row.expired:
+        return f"{row.not_after[:10]} {Mark.BAD.glyph} expired"
+    return row.not_after[:10]
 
 
 def _private_key_cell(row: TokenCertificateRow) -> str:

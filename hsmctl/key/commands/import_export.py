@@ -33,6 +33,7 @@ from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.exporting import KeyExport
 from hsmctl.key.import_export import KeyImportExport
+from hsmctl.key.io.certificates import validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.import_templates import ImportOptions
@@ -184,7 +185,8 @@ def import_key(
         choice.single_token(), imported, wanted, seconds=choice.seconds
     )
     _warn_about_copies(session, imported)
-    return show_imported(session, choice, IMPORTED, key, imported.says, wanted, certificates)
+    warnings = validity_warnings(imported, session.connection.clock.now())
+    return show_imported(session, choice, IMPORTED, key, imported.says, wanted, certificates, warnings=warnings)
 
 
 @verb(
@@ -293,11 +295,17 @@ def show_imported(
     source: str,
     wanted: ImportOptions | None = None,
     certificates: Sequence[Key] = (),
+    *,
+    warnings: Sequence[str] = (),
+    measured: Key | None = None,
 ) -> int:
-    """Check that every HSM of the cluster lists an imported key, and show the key."""
+    """Check that every HSM of the cluster lists an imported key, and show the key.
+
+    `measured` is the key with its size and check value, where the token does not list those.
+    """
     replicas = choice.whole_cluster()
     created = session.connection.use(Keys).wait_for_replicas((key,), replicas, seconds=choice.seconds)
-    row = key_row(key, fingerprint=created.fingerprint(key))
+    row = key_row(measured or key, fingerprint=created.fingerprint(key))
     document = ImportedKey(
         key=row,
         certificates=tuple(
@@ -312,7 +320,7 @@ def show_imported(
     if wanted:
         document = replace(document, sharing=grant_access(choice, key, wanted.access))
         requested = with_secret_defaults(wanted.attributes or {}, extractable=wanted.extractable)
-    warnings = tuple(attribute_warnings(requested, [key]))
+    warnings = (*warnings, *attribute_warnings(requested, [key]))
     code = session.show(view, document, warnings=warnings, code=creation_exit_code(created))
     suggest_after_creation(choice, replicas[0], created)
     return code
@@ -333,7 +341,8 @@ def _warn_about_copies(session: Session, imported: Imported) -> None:
         session.out.say("note: the key is imported, but any copy of the file still exposes it")
 
 
-def _imported_lines(imported: ImportedKey, page: Page) -> list[str]:
+def imported_lines(imported: ImportedKey, page: Page) -> list[str]:
+    """Return the table of the new objects, and where they are present."""
     present = f"{Mark.REPORTED.glyph} Present on {', '.join(imported.seen_on)}; imported: {imported.source}"
     return [
         *key_table([imported.key, *imported.certificates], page),
@@ -346,7 +355,7 @@ def _imported_lines(imported: ImportedKey, page: Page) -> list[str]:
 
 def imported_view(schema: str) -> View[ImportedKey]:
     """Return the output of commands that import an object."""
-    return View(schema=schema, document=ImportedKey, lines=_imported_lines, names=lambda imported: [imported.key.uri])
+    return View(schema=schema, document=ImportedKey, lines=imported_lines, names=lambda imported: [imported.key.uri])
 
 
 IMPORTED = imported_view("key.import@1")

@@ -30,6 +30,8 @@ class CertificateWritten:
     key: str
     """The CA's key, as it was typed."""
     profile: CertificateProfile
+    """The first of its purposes."""
+    purposes: tuple[CertificateProfile, ...]
     certificate: CertificateFacts
     names: tuple[str, ...]
     """The subject's alternative names."""
@@ -42,6 +44,7 @@ class CertificateWritten:
     "issue",
     "hsmctl key issue root-2027 tls.csr --ca-cert root.pem --days 90 --out tls.pem",
     "hsmctl key issue root-2027 issuing.csr --for ca --out issuing.pem",
+    "hsmctl key issue issuing-2027 node.csr --for server --for client --out node.pem",
     "hsmctl key issue issuing-2027 tls.csr --host www.example.com --chain --out fullchain.pem",
     rare=True,
 )
@@ -49,11 +52,10 @@ class CertificateWritten:
 @click.argument("csr", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option(
     "--for",
-    "purpose",
+    "purposes",
     type=click.Choice([profile.value for profile in CertificateProfile]),
-    default="server",
-    show_default=True,
-    help="Certificate profile: TLS server, TLS client, or certificate authority (CA).",
+    multiple=True,
+    help="Purpose: TLS server, TLS client, code signing, or a CA. Can be repeated. Default: server.",
 )
 @click.option(
     "--ca-cert",
@@ -91,7 +93,7 @@ def issue_certificate(
     choice: TokenChoice,
     key: str,
     csr: str,
-    purpose: str,
+    purposes: tuple[str, ...],
     ca_cert: str | None,
     days: int | None,
     subject: str,
@@ -105,12 +107,13 @@ def issue_certificate(
     """Issue the certificate for a signing request (CSR) with a CA key in a cluster or token.
 
     Only the public key, the subject and the alternative names are taken from the request; --for decides what the
-    certificate permits. It never expires after its CA, and it is recorded in the journal.
+    certificate permits, and a warning names what was left out. It never expires after its CA, and it is recorded in the
+    journal.
     """
     name = choice.key_name(key)
-    profile = CertificateProfile(purpose)
+    profiles = tuple(map(CertificateProfile, dict.fromkeys(purposes))) or (CertificateProfile.SERVER,)
     order = CertificateOrder(
-        profile=profile, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
+        purposes=profiles, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
     )
     request = read_all(csr, "request", choice.seconds)
     ca_file = b""
@@ -125,7 +128,8 @@ def issue_certificate(
     written = write_or_return(key, "certificate", out, pem)
     document = CertificateWritten(
         key=key,
-        profile=profile,
+        profile=profiles[0],
+        purposes=profiles,
         certificate=issued.facts,
         names=issued.names,
         written_to=written.written_to,
@@ -150,9 +154,8 @@ def _lines(written: CertificateWritten, _: Page) -> list[str]:
         "issuer": facts.issuer,
         "serial": facts.serial,
     }
-    title = (
-        f"{Mark.REPORTED.glyph} {written.written_to}: {written.profile} certificate, valid until {facts.not_after[:10]}"
-    )
+    purposes = " and ".join(written.purposes)
+    title = f"{Mark.REPORTED.glyph} {written.written_to}: {purposes} certificate, valid until {facts.not_after[:10]}"
     return [title, *details([(name, text(value.encode())) for name, value in fields.items() if value])]
 
 

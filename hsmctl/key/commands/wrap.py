@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import os
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,18 +16,26 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.cli.parameters import Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import typed, verb
+from hsmctl.cli.view import Page
 from hsmctl.key.commands.access_options import check_access
 from hsmctl.key.commands.creation_outcome import creates_key
 from hsmctl.key.commands.encrypt import aad_option, mgf_option, oaep_label_option
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import SECRET_PATH, parse_hex, write_file, written_view
-from hsmctl.key.commands.import_export import check_change_allowed, imported_view, show_imported, with_import_options
+from hsmctl.key.commands.import_export import (
+    ImportedKey,
+    check_change_allowed,
+    imported_lines,
+    imported_view,
+    show_imported,
+    with_import_options,
+)
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.wrap_options import RSA_WRAPS, WRAPS, WrapOptions
 from hsmctl.key.wrapping import KeyWrapping, WrappedKey, public_digest
-from hsmctl.token.rules.key import KeyKind
+from hsmctl.token.rules.key import KeyKind, MaterialKind
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)
 _UNWRAPPED = ("aes", "generic", "rsa", "ec")
@@ -187,12 +196,33 @@ def unwrap_key(
     unwrapping = choice.key_name(by)
     choice = choice.of(unwrapping.uri)
     check_access(choice, wanted.access, wanted.label, allow_duplicate=wanted.allow_duplicate)
-    key, algorithm = session.connection.use(KeyWrapping).unwrap(
+    unwrapped = session.connection.use(KeyWrapping).unwrap(
         choice.single_token(), data, unwrapping, options, KeyKind(kind), wanted, seconds=choice.seconds
     )
-    return show_imported(session, choice, UNWRAPPED, key, f"{kind} under {algorithm}", wanted)
+    source = f"{kind} under {unwrapped.algorithm}"
+    return show_imported(
+        session,
+        choice,
+        UNWRAPPED,
+        unwrapped.key,
+        source,
+        wanted,
+        warnings=unwrapped.warnings,
+        measured=unwrapped.measured,
+    )
+
+
+def _unwrapped_lines(imported: ImportedKey, page: Page) -> list[str]:
+    """Add what shows whether it is the key that was wrapped: only the sender knows that."""
+    key = imported.key
+    size = key.algorithm if key.bits or key.curve else f"{key.algorithm} of unknown size"
+    evidence = "no check value"
+    if key.fingerprint:
+        kind = "check value" if key.fingerprint_kind == MaterialKind.CHECK_VALUE else "fingerprint"
+        evidence = f"{kind} {key.fingerprint.hex()}"
+    return [*imported_lines(imported, page), f"The key is {size}, with {evidence}. Compare that with the original."]
 
 
 WRAPPED = written_view("key.wrap@1")
-UNWRAPPED = imported_view("key.unwrap@1")
+UNWRAPPED = replace(imported_view("key.unwrap@1"), lines=_unwrapped_lines)
 verbs = (wrap_key, unwrap_key)

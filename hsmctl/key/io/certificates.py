@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
-import re
-from collections.abc import Iterable
-from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import TypeVar
 
@@ -18,23 +14,14 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.cluster.io.ca_signing import issued, requested
 from hsmctl.cluster.io.certificate_rules import check_anchor
+from hsmctl.key.io.alternative_names import alternative_names
 from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.io.token_keys import key_on_token, own_signature_hash, signature_hash
-from hsmctl.token.rules.key_data import CertificateFacts, Sign, Subject
+from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key_data import CertificateFacts, Imported, Sign, Subject
 
 E = TypeVar("E", bound=x509.ExtensionType)
-_DNS_NAME = re.compile(r"(\*\.)?([\w-]{1,63}\.)*(?!\d+$)[\w-]{1,63}", re.ASCII)
 _CLOCK_SKEW = timedelta(minutes=5)
-
-
-def alternative_names(hosts: Iterable[str]) -> x509.SubjectAlternativeName:
-    """The extension for DNS names and IP addresses; an item can be a list with commas, as OpenSSL takes it.
-
-    Raises:
-        UsageError: An item is neither.
-    """
-    names = (re.sub("^(DNS|IP):", "", name.strip()) for host in hosts for name in host.split(","))
-    return x509.SubjectAlternativeName(dict.fromkeys(map(_host, names)))
 
 
 def new_certificate(
@@ -77,16 +64,6 @@ def is_authority(signed: x509.Certificate | x509.CertificateSigningRequest) -> b
     return constraints is not None and constraints.ca
 
 
-def _host(text: str) -> x509.GeneralName:
-    with suppress(ValueError):
-        return x509.IPAddress(ipaddress.ip_address(text.strip("[]")))
-    if not text.isascii():
-        raise UsageError(f"invalid host {text}", "certificates hold only ASCII names", "give its xn-- form: idn2 NAME")
-    if not _DNS_NAME.fullmatch(text.removesuffix(".")):
-        raise UsageError(f"invalid host {text}", "it is not a DNS name or an IP address", "--host www.example.com")
-    return x509.DNSName(text.removesuffix("."))
-
-
 def certified_key(der: bytes) -> bytes:
     """The public key in a certificate, DER; empty if it cannot be read."""
     try:
@@ -127,12 +104,27 @@ def certificate_facts(der: bytes) -> CertificateFacts:
     )
 
 
+def validity_warnings(imported: Imported, now: datetime) -> tuple[str, ...]:
+    """Return a warning for each certificate of an import that has expired or is not valid yet."""
+    certificates = imported.certificates
+    if imported.object_class is ObjectClass.CERTIFICATE:
+        certificates = certificates or (imported,)
+    warnings = []
+    for certificate in certificates:
+        start, end = validity_period(bytes(certificate.template["value"]))
+        if end < now:
+            warnings.append(f"the certificate {certificate.says} expired on {end:%Y-%m-%d}")
+        elif start > now:
+            warnings.append(f"the certificate {certificate.says} is not valid before {start:%Y-%m-%d %H:%M} UTC")
+    return tuple(warnings)
+
+
 def signing_request(public: bytes, subject: Subject, sign: Sign, hash_name: str) -> bytes:
     """A certificate signing request, PEM; `public` is DER."""
     key = key_on_token(public, sign)
     builder = x509.CertificateSigningRequestBuilder().subject_name(parse_subject(subject.name))
-    if subject.hosts:
-        builder = builder.add_extension(alternative_names(subject.hosts), critical=False)
+    if names := alternative_names(subject.hosts, subject.uris, subject.emails):
+        builder = builder.add_extension(names, critical=False)
     request = builder.sign(key, own_signature_hash(key, hash_name))
     return request.public_bytes(serialization.Encoding.PEM)
 
@@ -149,8 +141,8 @@ def self_signed_certificate(
         .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
         .add_extension(key_usage(ca=ca), critical=True)
     )
-    if subject.hosts:
-        builder = builder.add_extension(alternative_names(subject.hosts), critical=False)
+    if names := alternative_names(subject.hosts, subject.uris, subject.emails):
+        builder = builder.add_extension(names, critical=False)
     return builder.sign(key, own_signature_hash(key, hash_name)).public_bytes(serialization.Encoding.PEM)
 
 

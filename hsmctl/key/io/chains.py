@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from hsmctl.base.certificate_signatures import is_issued_by
 from hsmctl.base.text_format import printable
@@ -71,6 +72,27 @@ class CertificateChain:
                     f"the issuer {_name(issuer)} permits {constraints.path_length} levels of CAs below it, not {below}"
                 )
         return ""
+
+
+def chain_of(der: bytes, others: Sequence[bytes], now: datetime) -> list[bytes]:
+    """Return a certificate, followed by those of the others that are its issuers; all are DER."""
+    first, *candidates = map(x509.load_der_x509_certificate, (der, *others))
+    return [member.public_bytes(Encoding.DER) for member in CertificateChain.of(first, candidates, now).path]
+
+
+def leaves_of(ders: Sequence[bytes]) -> list[bytes]:
+    """Return the certificates that have issued none of the others, DER."""
+    parsed = {der: x509.load_der_x509_certificate(der) for der in ders}
+    return [
+        der
+        for der, certificate in parsed.items()
+        if not any(other != certificate and is_issued_by(other, certificate) for other in parsed.values())
+    ]
+
+
+def is_self_signed(der: bytes) -> bool:
+    """Return whether a certificate in DER is a root."""
+    return is_root(x509.load_der_x509_certificate(der))
 
 
 def is_root(certificate: x509.Certificate) -> bool:

@@ -9,31 +9,22 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.x509.oid import NameOID
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.key.io.certificates import (
-    alternative_names,
-    certificate_facts,
-    certified_key,
-    extension,
-    is_authority,
-    key_usage,
-    new_certificate,
-)
+from hsmctl.base.text_format import printable
+from hsmctl.key.io.alternative_names import alternative_names, name_text
+from hsmctl.key.io.certificates import certificate_facts, certified_key, extension, key_usage, new_certificate
 from hsmctl.key.io.chains import CertificateChain, is_root
 from hsmctl.key.io.file_formats import Content, file_parts, wrong_content
 from hsmctl.key.io.public_keys import RSA_PSS_OID
+from hsmctl.key.io.requested_extensions import PURPOSE_OIDS, omission_warnings, purpose_options, requested_purposes
 from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.io.token_keys import key_on_token, signature_hash
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile, IssuedCertificate
 from hsmctl.token.rules.key_data import Sign
 
-_PURPOSES = {
-    CertificateProfile.SERVER: ExtendedKeyUsageOID.SERVER_AUTH,
-    CertificateProfile.CLIENT: ExtendedKeyUsageOID.CLIENT_AUTH,
-}
 _LEAST_RSA_BITS = 2048
 
 
@@ -55,11 +46,16 @@ class CheckedRequest:
         else:
             self._subject = self._request.subject
         self._names = self._alternative_names()
-        if not self._subject and (order.profile is CertificateProfile.CA or not self._names):
+        if not self._subject and (order.is_for_ca or not self._names):
             raise UsageError("cannot issue the certificate", "the request has no subject", "--subject CN=NAME")
 
-    def issue(self, chain: Sequence[bytes], sign: Sign, now: datetime) -> IssuedCertificate:
+    def issue(
+        self, chain: Sequence[bytes], sign: Sign, now: datetime, stored_issuers: Sequence[bytes] = ()
+    ) -> IssuedCertificate:
         """Sign the certificate. `chain` holds the CA's certificate and then any others, DER.
+
+        `stored_issuers` complete the chain. Nobody has named them, and they may be outdated, so a fault of theirs is
+        only a warning.
 
         Raises:
             Conflict: The CA's certificate does not permit it.
@@ -67,10 +63,14 @@ class CheckedRequest:
         issuer, *others = (x509.load_der_x509_certificate(der) for der in chain)
         authorities = CertificateChain.of(issuer, others, now)
         _check_issuer(issuer, self._order, now)
-        new_levels = 2 if self._order.profile is CertificateProfile.CA else 1
+        new_levels = 2 if self._order.is_for_ca else 1
         if fault := authorities.fault(now, new_levels):
             raise Conflict(
                 "the CA's certificate chain is not valid", fault, "give its current chain with --ca-cert FILE"
+            )
+        if stored_issuers:
+            authorities = CertificateChain.of(
+                issuer, [*others, *map(x509.load_der_x509_certificate, stored_issuers)], now
             )
         key = key_on_token(certified_key(chain[0]), sign)
         end = self._order.expiry(now, issuer.not_valid_after_utc)
@@ -83,6 +83,12 @@ class CheckedRequest:
         for value, critical in self._extensions():
             builder = builder.add_extension(value, critical)
         certificate = builder.sign(key, signature_hash(key, self._order.hash))
+        warnings = [
+            *_issuer_warnings(authorities, end),
+            *omission_warnings(self._request, certificate, self._order.purposes),
+        ]
+        if fault := authorities.fault(now, new_levels):
+            warnings.append(f"clients refuse the CA's stored chain: {fault}")
         server_chain = [certificate]
         if not is_root(issuer):
             server_chain.append(issuer)
@@ -91,8 +97,8 @@ class CheckedRequest:
             pem=certificate.public_bytes(Encoding.PEM),
             chain=b"".join(member.public_bytes(Encoding.PEM) for member in server_chain),
             facts=certificate_facts(certificate.public_bytes(Encoding.DER)),
-            names=tuple(str(name.value) for name in self._names or ()),
-            warnings=tuple(self._warnings(issuer, end)),
+            names=tuple(map(name_text, self._names or ())),
+            warnings=tuple(warnings),
             missing_issuer=authorities.missing,
         )
 
@@ -101,35 +107,44 @@ class CheckedRequest:
         if self._order.hosts:
             return alternative_names(self._order.hosts)
         names = extension(self._request, x509.SubjectAlternativeName)
-        if names or self._order.profile is not CertificateProfile.SERVER:
+        if names or not self._order.is_for_server:
             return names
         common_names = [str(attribute.value) for attribute in self._subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
         try:
             return alternative_names(common_names or [""])
         except UsageError:
-            hint = "--host www.example.com; or --for client, or --for ca"
+            hint = "--host www.example.com; or --for client, --for code-signing or --for ca"
+            requested = requested_purposes(self._request)
+            if requested and CertificateProfile.SERVER not in requested:
+                hint = f"for the purpose that the request asks for, give {purpose_options(requested)}"
             raise UsageError("cannot issue a server certificate", "the request names no host", hint) from None
 
     def _extensions(self) -> Iterator[tuple[x509.ExtensionType, bool]]:
-        """The extensions of the profile, and whether each is critical."""
-        profile = self._order.profile
-        ca = profile is CertificateProfile.CA
-        encrypts = profile is CertificateProfile.SERVER and isinstance(self._request.public_key(), rsa.RSAPublicKey)
+        """The extensions of the purposes, and whether each is critical."""
+        ca = self._order.is_for_ca
+        encrypts = self._order.is_for_server and isinstance(self._request.public_key(), rsa.RSAPublicKey)
         path_length = self._order.path_length if ca else None
         yield x509.BasicConstraints(ca=ca, path_length=path_length), True
         yield key_usage(ca=ca, encrypts=encrypts), True
         if not ca:
-            yield x509.ExtendedKeyUsage([_PURPOSES[profile]]), False
+            yield x509.ExtendedKeyUsage([PURPOSE_OIDS[purpose] for purpose in self._order.purposes]), False
         if self._names:
             yield self._names, not self._subject
 
-    def _warnings(self, issuer: x509.Certificate, end: datetime) -> Iterator[str]:
-        if end == issuer.not_valid_after_utc:
-            yield f"the certificate expires together with the CA certificate, on {end:%Y-%m-%d}"
-        if is_authority(self._request) and self._order.profile is not CertificateProfile.CA:
-            yield f"the request asks for a CA certificate, but this is a {self._order.profile} certificate"
-        if extension(issuer, x509.NameConstraints):
-            yield "the CA has name constraints, which were not checked: test the certificate with openssl verify"
+
+def _issuer_warnings(authorities: CertificateChain, end: datetime) -> Iterator[str]:
+    """Warn of the CAs that limit a new certificate, which is valid until `end`."""
+    issuer = authorities.path[0]
+    if end == issuer.not_valid_after_utc:
+        yield f"the certificate expires together with the CA certificate, on {end:%Y-%m-%d}"
+    for authority in authorities.path:
+        if authority.not_valid_after_utc < end:
+            yield (
+                f"the issuer {printable(authority.subject.rfc4514_string())} expires earlier, on "
+                f"{authority.not_valid_after_utc:%Y-%m-%d}; clients then refuse the certificate unless that is renewed"
+            )
+    if extension(issuer, x509.NameConstraints):
+        yield "the CA has name constraints, which were not checked: test the certificate with openssl verify"
 
 
 def _read_request(data: bytes) -> x509.CertificateSigningRequest:
@@ -198,7 +213,7 @@ def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: dateti
         why = f"it is valid from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
         raise Conflict(what, why, "give a valid one with --ca-cert FILE")
     levels = constraints.path_length
-    if order.profile is CertificateProfile.CA and levels is not None and order.path_length >= levels:
+    if order.is_for_ca and levels is not None and order.path_length >= levels:
         if levels:
             hint = f"--path-length {levels - 1}"
         else:

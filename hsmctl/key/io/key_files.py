@@ -6,8 +6,9 @@ Nothing is guessed: raw bytes are read as a key only if the caller names the typ
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from datetime import datetime
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -22,7 +23,7 @@ from hsmctl.base.pem import PemBlock
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import counted
 from hsmctl.key.io.certificates import certified_key
-from hsmctl.key.io.chains import CertificateChain
+from hsmctl.key.io.chains import CertificateChain, chain_of, leaves_of
 from hsmctl.key.io.file_formats import Content, FilePart, file_parts, wrong_content
 from hsmctl.key.io.jwk import parse_jwk
 from hsmctl.key.io.key_parsing import (
@@ -102,6 +103,17 @@ class KeyFormats:
                 + Command("key import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
             )
         return certificates
+
+    def with_issuers(self, certificate: Imported, others: Sequence[Imported], now: datetime) -> Imported:
+        """The certificate with its chain, as far as the other certificates of its file have that."""
+        by_der = {bytes(other.template["value"]): other for other in (certificate, *others)}
+        chain = chain_of(bytes(certificate.template["value"]), list(by_der), now)
+        return replace(certificate, certificates=tuple(by_der[der] for der in chain))
+
+    def leaves(self, certificates: Sequence[Imported]) -> list[Imported]:
+        """The certificates of a file that have issued none of its others."""
+        by_der = {bytes(certificate.template["value"]): certificate for certificate in certificates}
+        return [by_der[der] for der in leaves_of(list(by_der))]
 
     def public(self, key: Key, values: Mapping[str, bytes], encoding: str) -> bytes:
         """A token's public key or certificate in a file format.

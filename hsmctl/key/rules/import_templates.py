@@ -92,6 +92,11 @@ def certificate_templates(imported: Imported, wanted: ImportOptions) -> list[dic
     for index, certificate in enumerate(imported.certificates):
         names = {"label": wanted.label, "id": wanted.key_id}
         if index:
-            names = {"label": b"%s-ca-%d" % (wanted.label, index), "id": b""}
+            names = {"label": issuer_label(wanted.label, index), "id": b""}
         templates.append({**certificate.template, **names})
     return templates
+
+
+def issuer_label(label: bytes, number: int) -> bytes:
+    """The label of an issuer that is stored with the certificate of this label."""
+    return b"%s-ca-%d" % (label, number)

@@ -15,6 +15,7 @@ class CertificateProfile(StrEnum):
 
     SERVER = "server"
     CLIENT = "client"
+    CODE_SIGNING = "code-signing"
     CA = "ca"
 
 
@@ -22,7 +23,7 @@ class CertificateProfile(StrEnum):
 class CertificateOrder:
     """What the CA decides. A request gives only its public key, its subject and its alternative names."""
 
-    profile: CertificateProfile = CertificateProfile.SERVER
+    purposes: tuple[CertificateProfile, ...] = (CertificateProfile.SERVER,)
     days: int | None = None
     subject: str = ""
     """Replaces the subject of the request."""
@@ -34,8 +35,20 @@ class CertificateOrder:
     """Empty for the hash that fits the CA's key."""
 
     def __post_init__(self) -> None:
-        if self.path_length and self.profile is not CertificateProfile.CA:
+        if self.path_length and not self.is_for_ca:
             raise UsageError("--path-length", "it is only for CA certificates", "omit it, or add --for ca")
+        if self.is_for_ca and len(self.purposes) > 1:
+            raise UsageError("--for ca", "a CA certificate has no other purpose", "omit the other --for")
+
+    @property
+    def is_for_ca(self) -> bool:
+        """Whether the new certificate may issue certificates."""
+        return CertificateProfile.CA in self.purposes
+
+    @property
+    def is_for_server(self) -> bool:
+        """Whether the new certificate is a TLS server's, which needs a host name."""
+        return CertificateProfile.SERVER in self.purposes
 
     def expiry(self, now: datetime, ca_expiry: datetime) -> datetime:
         """The end of the certificate, which is never after that of its CA.
@@ -43,7 +56,7 @@ class CertificateOrder:
         Raises:
             Conflict: More days were asked for than the CA has left.
         """
-        default_days = 1_825 if self.profile is CertificateProfile.CA else 365
+        default_days = 1_825 if self.is_for_ca else 365
         end = now + timedelta(days=self.days or default_days)
         if self.days and end.date() > ca_expiry.date():
             why = f"the CA certificate expires on {ca_expiry:%Y-%m-%d}"

@@ -13,7 +13,8 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from hsmctl.lab.hsm.library_calls import NO, YES, Cka, Ckr, Failed, Mechanism, SoftHsm, data_at, number_of, packed
-from hsmctl.lab.hsm.library_templates import AES, SECRET, Form
+from hsmctl.lab.hsm.library_templates import AES, GENERIC, SECRET, Form
+from hsmctl.token.rules.key import SIZES, KeyKind
 from hsmctl.token.rules.mechanism import Mechanism as Padding
 from hsmctl.token.rules.rsa_padding import oaep_message
 
@@ -187,12 +188,18 @@ class KeyWraps:
         from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
 
         self._check_use(by, Cka.UNWRAP)
-        if mechanism.number in _NATIVE:
+        form = Form.of(template)
+        # SoftHSM takes any length for an unwrapped key, and gives it neither CKA_VALUE_LEN nor a check value. But it
+        # shows the value only in whole blocks, which need not be the length of a padded generic secret.
+        is_whole_blocks = form.key_type == AES or (form.object_class == SECRET and mechanism.number == _NO_PAD)
+        if mechanism.number in _NATIVE and not is_whole_blocks:
             how = Mechanism(_NATIVE[mechanism.number])
             self._softhsm.call("C_UnwrapKey", self._session, how, by, data, len(data), template, made)
             return
         value = self._unwrap_bytes(mechanism, by, data)
-        if Form.of(template).object_class == SECRET:
+        if form.key_type == AES and str(8 * len(value)) not in SIZES[KeyKind.AES]:
+            raise Failed(Ckr.ATTRIBUTE_VALUE_INVALID)
+        if form.object_class == SECRET:
             self._softhsm.call("C_CreateObject", self._session, {**template, Cka.VALUE: value}, made)
             return
         with self._known_key() as (known, handle):
@@ -215,6 +222,11 @@ class KeyWraps:
     def _unwrap_bytes(self, mechanism: Mechanism, by: int, data: bytes) -> bytes:
         from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap_with_padding
 
+        if mechanism.number in _NATIVE:
+            how = Mechanism(_NATIVE[mechanism.number])
+            template = {Cka.CLASS: packed(SECRET), Cka.KEY_TYPE: packed(GENERIC), Cka.EXTRACTABLE: YES}
+            with self._softhsm.temporary("C_UnwrapKey", self._session, how, by, data, len(data), template) as key:
+                return self._value(key)
         if mechanism.number not in (_PKCS5_PAD, GCM, _OWN_GCM, OAEP, RSA_AES):
             raise Failed(Ckr.MECHANISM_INVALID)
         with self._cipher(by, "Decrypt") as decrypt:

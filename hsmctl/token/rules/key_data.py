@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import NamedTuple
 
 from hsmctl.token.rules.key import ObjectClass
@@ -36,7 +37,7 @@ class Imported:
     public_key: bytes = b""
     """The public key of a key pair or certificate, DER."""
     certificates: tuple[Imported, ...] = ()
-    """The certificate of a private key, followed by its issuers, if the file has them."""
+    """The certificate of a private key or the certificate itself, followed by the issuers that are to be stored."""
     purpose: Purpose | None = None
     """What the file says that the key is for."""
     warning: str = ""
@@ -60,6 +61,8 @@ class Subject(NamedTuple):
     """RFC 4514, such as `CN=www.example.com,O=Example`."""
     hosts: tuple[str, ...] = ()
     """DNS names and IP addresses."""
+    uris: tuple[str, ...] = ()
+    emails: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,3 +76,7 @@ class CertificateFacts:
     not_after: str
     authority: bool
     sha256: str
+
+    def has_expired(self, now: datetime) -> bool:
+        """Return whether its end has passed; that of a certificate that cannot be read is unknown."""
+        return bool(self.not_after) and datetime.fromisoformat(self.not_after) < now

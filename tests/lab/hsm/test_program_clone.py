@@ -108,3 +108,13 @@ def test_a_service_gets_a_copy_of_its_own_which_follows_its_password(live: LiveL
     service = Outside(live, "service")
     assert service.pin == "ops_cu:second password"
     assert "tls" in service.pkcs11_tool("--list-objects", "--type", "privkey")
+
+
+@pytest.mark.parametrize("saved", ["Saved0by0hsmctl\n", "a password of thirty-two letters\n"])
+def test_the_pin_logs_in_after_the_password_was_saved_anew(live: LiveLab, saved: str) -> None:
+    secret = Path(live.program.clone_for("web", None).folder).parents[1] / "secrets" / "ops_cu"
+    secret.write_text(saved)
+    later = Outside(live, f"later-{len(saved)}")
+    assert later.pin == later.pin.strip()
+    assert len(later.pin) <= LIBP11_PIN
+    assert "tls" in later.pkcs11_tool("--list-objects", "--type", "privkey")

@@ -1,0 +1,101 @@
+"""Subject alternative names (RFC 5280, 4.2.1.6), as people type and read them."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+
+from asn1crypto import core
+from cryptography import x509
+
+from hsmctl.base.errors import UsageError
+
+_DNS_NAME = re.compile(r"(\*\.)?([\w-]{1,63}\.)*(?!\d+$)[\w-]{1,63}", re.ASCII)
+_URI = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:[!-~]+")
+_MAIL_ADDRESS = re.compile(r"[\w.!#$%&'*+/=?^`{|}~-]+@[\w.-]+", re.ASCII)
+_OTHER_NAMES = {
+    "1.3.6.1.4.1.311.20.2.3": "UPN",
+    "1.3.6.1.5.5.7.8.5": "XmppAddr",
+    "1.3.6.1.5.5.7.8.7": "SRVName",
+    "1.3.6.1.5.5.7.8.9": "SmtpUTF8Mailbox",
+}
+"""OpenSSL's names for the types of otherName."""
+
+
+def alternative_names(
+    hosts: Iterable[str], uris: Iterable[str] = (), emails: Iterable[str] = ()
+) -> x509.SubjectAlternativeName:
+    """Return the extension with these names.
+
+    An item of `hosts` is a DNS name, an IP address, or a list as OpenSSL takes it: `DNS:www,URI:spiffe://a/b`.
+
+    Raises:
+        UsageError: A name is not valid.
+    """
+    names = [_listed_name(name.strip()) for host in hosts for name in host.split(",")]
+    names += map(_uri, uris)
+    names += map(_mail_address, emails)
+    return x509.SubjectAlternativeName(dict.fromkeys(names))
+
+
+def name_text(name: x509.GeneralName) -> str:
+    """Return a name for people. One that is no host, URI or mail address begins with its kind, as in `UPN:a@b`."""
+    match name:
+        case x509.OtherName():
+            kind = name.type_id.dotted_string
+            return f"{_OTHER_NAMES.get(kind, kind)}:{_other_name_value(name.value)}"
+        case x509.DirectoryName():
+            return f"DirName:{name.value.rfc4514_string()}"
+        case x509.RegisteredID():
+            return f"RID:{name.value.dotted_string}"
+        case _:
+            return str(name.value)
+
+
+def _other_name_value(der: bytes) -> str:
+    """Return the text of an ASN.1 string, and any other value in hex."""
+    with suppress(ValueError):
+        value = core.load(der)
+        if isinstance(value, core.AbstractString):
+            return str(value.native)
+    return der.hex()
+
+
+def _listed_name(text: str) -> x509.GeneralName:
+    kind, _, value = text.partition(":")
+    match kind:
+        case "URI":
+            return _uri(value)
+        case "email":
+            return _mail_address(value)
+        case "DNS" | "IP":
+            return _host(value)
+        case _:
+            return _host(text)
+
+
+def _host(text: str) -> x509.GeneralName:
+    with suppress(ValueError):
+        return x509.IPAddress(ipaddress.ip_address(text.strip("[]")))
+    if not text.isascii():
+        raise UsageError(f"invalid host {text}", "certificates hold only ASCII names", "give its xn-- form: idn2 NAME")
+    if not _DNS_NAME.fullmatch(text.removesuffix(".")):
+        hint = "--host www.example.com; write a URI as URI:spiffe://example.com/web, a mail address as email:ADDRESS"
+        raise UsageError(f"invalid host {text}", "it is not a DNS name or an IP address", hint)
+    return x509.DNSName(text.removesuffix("."))
+
+
+def _uri(text: str) -> x509.GeneralName:
+    if not _URI.fullmatch(text):
+        why = "it needs a scheme, and only ASCII characters without blanks"
+        raise UsageError(f"invalid URI {text}", why, "write it like spiffe://example.com/web")
+    return x509.UniformResourceIdentifier(text)
+
+
+def _mail_address(text: str) -> x509.GeneralName:
+    if not _MAIL_ADDRESS.fullmatch(text):
+        why = "it needs one @, and only ASCII characters without blanks"
+        raise UsageError(f"invalid mail address {text}", why, "write it like ops@example.com")
+    return x509.RFC822Name(text)
