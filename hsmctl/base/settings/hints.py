@@ -32,6 +32,7 @@ _EXAMPLES: Mapping[Kind, str] = {
     Kind.ACCOUNT_ID: NUMBER,
     Kind.STATE_URL: STATE_URL,
     Kind.CONTEXT_KIND: "aws",
+    Kind.CLI_MODE: "auto",
     Kind.PATH: FILE,
     Kind.PATHS: Blank("FILE,FILE"),
     Kind.LIBRARY: FILE,
