@@ -396,7 +396,8 @@ class Connection:
         from hsmctl.token.io.pin_breaker import FileBreaker
 
         breaker = FileBreaker(self.settings.state_folder, self.clock, turn=_CLI_LOGIN_SECONDS)
-        return CliConsoles(self.hosts, self.context.clients, self.login_gate(breaker), self.clock)
+        gate = self.login_gate(breaker)
+        return CliConsoles(self.hosts, self.context.clients, gate, self.clock, self.settings.state_folder)
 
     @cached_property
     def host_choice(self) -> HostChoice:

@@ -7,7 +7,6 @@ known before any password is sent.
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
@@ -28,9 +27,9 @@ from hsmctl.host.rules.user import HsmInfo, Role
 from hsmctl.token.login import Login
 
 _HSM_INFO = "cluster hsm-info"
-HEAD_START_SECONDS = 10.0
+_HEAD_START_SECONDS = 10.0
 """How long the interactive mode may take for its first answer before a single command is timed for comparison."""
-MARGIN_SECONDS = 2.0
+_MARGIN_SECONDS = 2.0
 _CURSOR_QUERY = b"\x1b[6n"
 """Asks the terminal for the position of the cursor (ECMA-48, DSR). hsmctl's terminals answer no queries."""
 
@@ -171,7 +170,7 @@ class CliChannel:
         except (Conflict, Denied):
             raise
         except HsmctlError as error:
-            if known(str(error)) or time.monotonic() >= deadline:  # the mode is not the cause
+            if known(str(error)) or self._clock.monotonic() >= deadline:  # the mode is not the cause
                 raise
             answer = comparison.answer()
             _logger.info("using single commands of cloudhsm-cli on %s, after: %s", self._program.client, error)
@@ -182,7 +181,7 @@ class CliChannel:
 
     def _ask_new_dialog(self, line: str, comparison: _Comparison) -> CliAnswer:
         """Start the interactive mode, and keep it if it answers about as fast as a single command."""
-        terminal = _ComparedTerminal(self._program.start_interactive(), comparison)
+        terminal = _ComparedTerminal(self._program.start_interactive(), comparison, self._clock)
         dialog = self._open_dialog(terminal)
         try:
             answer = dialog.ask(line)
@@ -236,14 +235,15 @@ class _ComparedTerminal:
     how long this host needs. The interactive mode, which began earlier, then gets that time once more.
     """
 
-    def __init__(self, terminal: Terminal, comparison: _Comparison) -> None:
+    def __init__(self, terminal: Terminal, comparison: _Comparison, clock: Clock) -> None:
         self.send = terminal.send
         self.close = terminal.close
         self.has_answered = False
         self._terminal = terminal
         self._comparison = comparison
+        self._clock = clock
         self._is_compared = False
-        self._due = time.monotonic() + HEAD_START_SECONDS
+        self._due = self._clock.monotonic() + _HEAD_START_SECONDS
 
     def receive(self, deadline: float) -> bytes:
         """Receive output; empty if the program has ended."""
@@ -254,17 +254,17 @@ class _ComparedTerminal:
         try:
             part = self._terminal.receive(min(deadline, self._due))
         except Unreachable:
-            if time.monotonic() >= deadline:
+            if self._clock.monotonic() >= deadline:
                 raise
             self._compare()
             return self.receive(deadline)
         if _CURSOR_QUERY in part:
-            self._due = time.monotonic()
+            self._due = self._clock.monotonic()
         return part
 
     def _compare(self) -> None:
-        began = time.monotonic()
+        began = self._clock.monotonic()
         self._comparison.outcome()
-        ended = time.monotonic()
-        self._due = ended + (ended - began) + MARGIN_SECONDS
+        ended = self._clock.monotonic()
+        self._due = ended + (ended - began) + _MARGIN_SECONDS
         self._is_compared = True
