@@ -171,7 +171,7 @@ def entry(text: str) -> AuditEntry:
     handles = tuple(dict.fromkeys(filter(None, (_number(fields.get(name, "")) for name in _HANDLE_FIELDS))))
     user = fields.get("User Name", "")
     actor = ""
-    if handles or "Target User Name" in fields:
+    if "Target User Name" in fields or (handles and opcode not in _ABOUT_A_USER):
         actor = user
         user = fields.get("Target User Name", "")
     is_lacking = {
