@@ -11,6 +11,7 @@ from pathlib import Path
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.output_files import check_outputs, write_output
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
@@ -23,7 +24,7 @@ from hsmctl.integration.rules.key_checks import certificate_finding, signing_fin
 from hsmctl.integration.rules.libraries import check_algorithm
 from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, check_form
 from hsmctl.integration.rules.steps import IntegrationAction
-from hsmctl.integration.service_keys import SECONDS, ServiceKeys, find_replicas, name_of
+from hsmctl.integration.service_keys import ServiceKeys, find_replicas, name_of
 from hsmctl.key.certificate_issuer import CertificateIssuer
 from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.io.alternative_names import alternative_names
@@ -215,10 +216,12 @@ class KeyPlanner:
         name = KeyName.parse(source.ca_key)
         if source.ca_certificate:
             pem = self._pem("--ca-cert", source.ca_certificate)
-            _, own = certificates.of_key(replicas, name, KeyFormats().certificates(pem.encode()), seconds=SECONDS)
+            _, own = certificates.of_key(
+                replicas, name, KeyFormats().certificates(pem.encode()), seconds=seconds_left()
+            )
             first = ssl.DER_cert_to_PEM_cert(bytes(own.template["value"]))
             return first + pem.replace(first, "")
-        return certificates.certificate_of_key(replicas, name, seconds=SECONDS)
+        return certificates.certificate_of_key(replicas, name, seconds=seconds_left())
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,17 +263,19 @@ class ServiceKeyStep:
         name = KeyName.parse(ca_key)
         order = CertificateOrder(days=inputs.days)
         ca_file = (inputs.ca_certificate or "").encode()
-        return issuer.issue(replicas, name, self._request(), order, ca_file=ca_file, seconds=SECONDS).chain
+        return issuer.issue(replicas, name, self._request(), order, ca_file=ca_file, seconds=seconds_left()).chain
 
     def _self_signed(self) -> bytes:
         hsm = self.hsm
         name = name_of(self._key)
         days = self._inputs.days
-        return hsm.certificates.self_signed(hsm.replicas, name, self._subject, "", days, ca=False, seconds=SECONDS)
+        return hsm.certificates.self_signed(
+            hsm.replicas, name, self._subject, "", days, ca=False, seconds=seconds_left()
+        )
 
     def _request(self) -> bytes:
         hsm = self.hsm
-        return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "", seconds=SECONDS)
+        return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "", seconds=seconds_left())
 
     @property
     def _inputs(self) -> ServiceCertificateInputs:

@@ -14,11 +14,11 @@ from hsmctl.app.form_choices import narrow_choices
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
+from hsmctl.base.time_limit import patience
 from hsmctl.key.io.file_formats import Content, file_parts
 from hsmctl.token.rules.key import KeyKind, ObjectClass
 from hsmctl.token.rules.mechanism import MAKES
 
-_TOKEN_SECONDS = 5.0
 _LARGEST_KEY_FILE = 64 * 1024
 """In bytes. The form does not look into a larger file, because it does so after every key."""
 _CONTENTS: dict[str, str] = {
@@ -80,7 +80,7 @@ def _token_kinds(situation: Situation) -> list[KeyKind]:
     connection = situation.connection
     try:
         replicas = [connection.token(name)]
-        facts = connection.token_opener.look(replicas, _TOKEN_SECONDS, lambda _, token: token.objects.describe())
+        facts = connection.token_opener.look(replicas, patience(), lambda _, token: token.objects.describe())
     except HsmctlError:  # the command names the cause
         return []
     return [kind for kind, mechanisms in MAKES.items() if any(map(facts.offers, mechanisms))]

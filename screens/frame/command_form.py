@@ -14,7 +14,7 @@ import click
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.picks import LISTED, argument_kind
 from hsmctl.screens.forms.registry import layout_for
-from hsmctl.screens.frame.plan_change import CANCELLED, PLAN_SECONDS, changes_allowed, confirm_and_apply, run_covered
+from hsmctl.screens.frame.plan_change import CANCELLED, changes_allowed, confirm_and_apply, run_covered
 from hsmctl.screens.frame.unavailable_command import is_undeclared
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
@@ -248,7 +248,7 @@ class _FormRun:
         """Show the plan without the form; if a value or a password is refused, the form."""
         values = {**typed, **self.filled}
         try:
-            answer = await self.window.wait(call(partial(self._run, values), seconds=PLAN_SECONDS))
+            answer = await self.window.wait(call(partial(self._run, values)))
         except (UsageError, PinRefused, LoginBlocked) as error:
             self.screen.hsmctl_app.key_queue.drop()
             await self.ask(typed, refused=error)

@@ -42,7 +42,6 @@ _SCREENS = {"hsm list": commands.CLUSTER, "timeline": commands.TIMELINE, "cluste
 """The screens that take the place of shell commands without options."""
 _AFTER_OPERATIONS = ("hsm ", "client ")
 """The beginnings of steps that still seem due while an operation is doing them."""
-_LAB_START_SECONDS = 180.0
 
 
 class FixAction(NamedTuple):
@@ -174,7 +173,7 @@ async def _start_lab(screen: DataScreen) -> None:
     app = screen.hsmctl_app
     app.notify("Starting the lab")
     try:
-        await call(partial(start_lab, screen.session.connection), seconds=_LAB_START_SECONDS)
+        await call(partial(start_lab, screen.session.connection))
     except HsmctlError as error:
         app.notify(error_text(error), severity="error", markup=False, timeout=15)
     app.look_anew()

@@ -4,21 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import error_lines
-from hsmctl.screens.widgets.glyph import Spans, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from textual.geometry import Size
 
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.marks import Mark
+from hsmctl.base.progress import Activity, followed
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen
 
 Data = TypeVar("Data")
+_PROGRESS_INTERVAL = 0.5
+"""Seconds between two looks at how far a reading has come."""
 
 
 class OwnData(Generic[Data]):
@@ -33,8 +38,14 @@ class OwnData(Generic[Data]):
         show: Callable[[Data], object],
         judge: Callable[[Data, int], Iterable[Spans]],
         empty: Sequence[Spans] = (),
+        show_part: Callable[[Activity], object] = lambda _: None,
     ) -> None:
-        """Set up the data; `show` fills the table, else `empty` shows, `judge` gives the verdict, `what` is read."""
+        """Set up the data; `show` fills the table, else `empty` shows, `judge` gives the verdict, `what` is read.
+
+        During the first reading, `show_part` is called whenever a listing has grown.
+        """
+        self._show_part = show_part
+        self._progress = ""
         self._screen = screen
         self._what = what
         self._ask = ask
@@ -62,7 +73,7 @@ class OwnData(Generic[Data]):
     async def _read(self) -> None:
         screen = self._screen
         try:
-            data = await self._ask()
+            data = await self._ask_with_progress()
         except HsmctlError as error:
             self.error = error
             screen.table.set_empty_text(error_lines(error, screen.table.size.width, screen.runnable))
@@ -76,12 +87,36 @@ class OwnData(Generic[Data]):
         screen.detail.update()
         screen.update_header()
 
+    async def _ask_with_progress(self) -> Data:
+        activity = Activity()
+        self._progress = ""
+        timer = self._screen.set_interval(_PROGRESS_INTERVAL, partial(self._show_progress, activity))
+        try:
+            with followed(activity):
+                return await self._ask()
+        except TimedOut:
+            self._show_progress(activity)
+            raise
+        finally:
+            timer.stop()
+
+    def _show_progress(self, activity: Activity) -> None:
+        tally = activity.slowest
+        if self.value is None and tally and tally.with_estimate != self._progress:
+            self._progress = tally.with_estimate
+            self.error = None
+            self._show_part(activity)
+            self._screen.verdict.update()
+
     def _verdict(self, room: Size) -> Iterator[Spans]:
         if self.error:
             yield from verdict_lines(Mark.UNREADABLE, "unknown", f"Could not read {self._what}", room.width)
             if self._screen.table.rows.items:
-                yield from note_lines(sign(Mark.UNREADABLE), f"The list may be outdated: {self.error}", room.width)
+                state = "is incomplete" if self.value is None else "may be outdated"
+                yield from note_lines(sign(Mark.UNREADABLE), f"The list {state}: {self.error}", room.width)
         elif self.value is None:
             yield from verdict_lines(Mark.PENDING, "reading", f"Reading {self._what}", room.width)
+            if self._progress:
+                yield (SPACE, (capital(self._progress), TextRole.MUTED))
         else:
             yield from self._judge(self.value, room.width)

@@ -39,8 +39,6 @@ if TYPE_CHECKING:
     from hsmctl.app.form_fields import Field
     from hsmctl.base.secret import Secret
 
-PLAN_SECONDS = 300.0
-"""Time limit for making a plan, which reads safety checks from AWS and HSMs and may list all keys twice."""
 CANCELLED = "cancelled; nothing was changed"
 _HSM_ACTIONS = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)
 _OPERATIONS = "operation"
@@ -190,7 +188,7 @@ class _Review:
 
     async def offer(self, make: Callable[[], Plan]) -> PlanOffer:
         """Make the plan, and find out what its window offers."""
-        offer, self.secrets = await call(partial(self._make_checked_offer, make), seconds=PLAN_SECONDS)
+        offer, self.secrets = await call(partial(self._make_checked_offer, make))
         return offer
 
     def _make_checked_offer(self, make: Callable[[], Plan]) -> tuple[PlanOffer, PlanSecrets]:
@@ -237,7 +235,7 @@ class _Review:
     async def offer_to_resume(self, operation: Operation) -> PlanOffer:
         """Find out what the unfinished steps need."""
         self.secrets = await call(partial(PlanSecrets, self._session.connection, operation))
-        questions = await call(self.secrets.questions, seconds=PLAN_SECONDS)
+        questions = await call(self.secrets.questions)
         name = self._cluster_name(operation.plan)
         return PlanOffer(
             operation.plan, questions=questions, cluster_name=name, context=self._session.connection.context
@@ -245,7 +243,7 @@ class _Review:
 
     async def accept(self, answers: Mapping[Question, Secret]) -> Refusal | None:
         """Test the typed passwords."""
-        return await call(partial(self.secrets.accept, answers), seconds=PLAN_SECONDS)
+        return await call(partial(self.secrets.accept, answers))
 
     async def run_fix(self, fix: PlanFix, show: Callable[[Status], None]) -> None:
         """Open the fix's form or plan on top of this one, and wait for the operation that it starts."""

@@ -12,13 +12,14 @@ import queue
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future
+from contextvars import copy_context
+from functools import partial
 from typing import TypeVar
 
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.time_limit import seconds_left
 
 THREADS = 32
-DEADLINE = 30.0
-"""Default time limit in seconds."""
 
 T = TypeVar("T")
 
@@ -33,9 +34,9 @@ class Pool:
         self._lock = threading.Lock()
 
     def submit(self, work: Callable[[], T]) -> Future[T]:
-        """Run `work` and return its future."""
+        """Run `work` with the caller's time limit and activity, and return its future."""
         future: Future[T] = Future()
-        self._work.put(lambda: _run(work, future))
+        self._work.put(partial(copy_context().run, _run, work, future))
         with self._lock:
             if not self._idle.acquire(blocking=False) and self._slots:
                 self._slots -= 1
@@ -51,12 +52,13 @@ class Pool:
 _POOL = Pool(THREADS)
 
 
-async def call(work: Callable[[], T], *, seconds: float = DEADLINE) -> T:
+async def call(work: Callable[[], T]) -> T:
     """Run `work` on a thread and return its result.
 
     Raises:
-        Unreachable: the time limit is over; a later result is dropped.
+        Unreachable: the overall time limit is over; a later result is dropped.
     """
+    seconds = seconds_left()
     try:
         async with asyncio.timeout(seconds):
             return await asyncio.wrap_future(_POOL.submit(work))

@@ -21,6 +21,7 @@ from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import TUNNEL, ClientFinding, ClientState
 from hsmctl.host.rules.probe import LOCAL
@@ -31,8 +32,6 @@ from hsmctl.net.rules.past_probe import PastProbe, past_probes
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 
-CHECK_SECONDS = 20.0
-"""Time limit for one host, as in `client check`."""
 _FIXED_BY_HSMCTL = (*FIXED_BY_ADDRESSES, "CA", "mode", "retry mode")
 """The findings for which `client fix` has a step."""
 _BRIEFS = {
@@ -275,8 +274,7 @@ def read_host(connection: Connection, host: str) -> HostReading:
     Raises:
         HsmctlError: the host or AWS did not answer in time.
     """
-    deadline = connection.clock.monotonic() + CHECK_SECONDS
-    state = within(lambda: connection.clients.look(host), host, clock=connection.clock, deadline=deadline)
+    state = within(lambda: connection.clients.look(host), host, clock=connection.clock)
     clusters = connection.account.clusters()
     served_ids = connection.use(ClientSetups).ownership().clusters_of(state)
     given = given_clusters(connection, clusters, host)
@@ -289,7 +287,9 @@ def read_host(connection: Connection, host: str) -> HostReading:
         expected = given
     checks = []
     for cluster in expected:
-        findings = connection.use(ClientChecks).check_state(cluster, state, connect_until=deadline)
+        findings = connection.use(ClientChecks).check_state(
+            cluster, state, connect_until=end_of_limit(connection.clock)
+        )
         checks.append(ClusterCheck(cluster, findings))
     return HostReading(state, checks, is_set_up=bool(served_ids), at=connection.clock.now())
 

@@ -26,6 +26,7 @@ from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.tokens import has_only_tokens
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
@@ -44,8 +45,6 @@ if TYPE_CHECKING:
     from hsmctl.status.rules.status import ClusterStatus
     from hsmctl.status.rules.unfinished import UnfinishedWork
 
-STATUS_SECONDS = 20.0
-"""Time limit for the status sources; those that have not answered count as unknown."""
 SLOW_SECONDS = 1.5
 """From how many seconds AWS counts as slow."""
 _CLUSTERS_PER_PAGE = 25
@@ -199,7 +198,7 @@ class ContextSession:
         self._read_in["status"] = self.epoch
         try:
             read_before = dict(self._facts.newer)
-            statuses = await call(partial(_read_status, self.connection), seconds=STATUS_SECONDS + 10.0)
+            statuses = await call(partial(_read_status, self.connection))
             self._facts.take(statuses, read_before)
             self._set_fleet(self.fleet._replace(status_error=None))
         except HsmctlError as error:
@@ -243,7 +242,7 @@ class ContextSession:
             while epoch != self.epoch:
                 epoch = self.epoch
                 statuses = tuple(self.fleet.statuses.values())
-                work = await call(lambda: _read_unfinished_work(self.connection), seconds=STATUS_SECONDS + 10.0)
+                work = await call(lambda: _read_unfinished_work(self.connection))
                 await self._note_runs_elsewhere()
                 problems = work_problems(statuses, work)
                 if problems != self.fleet.unfinished:
@@ -509,7 +508,7 @@ def _read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
 
     context = connection.context
     asks_host = context.conveniences.free_reads and bool(context.clients)
-    return connection.use(StatusChecks).look(StatusOptions(seconds=STATUS_SECONDS, host=asks_host))
+    return connection.use(StatusChecks).look(StatusOptions(host=asks_host))
 
 
 def _read_stored(connection: Connection, cluster: Cluster) -> Outcome[Memory]:
@@ -547,4 +546,4 @@ def _read_unfinished_work(connection: Connection) -> tuple[UnfinishedWork, ...]:
     finder = connection.use(UnfinishedWorkFinder)
     if has_only_tokens(connection.context):  # the journal also has the work of other contexts, which needs AWS
         return tuple(of_interrupted(operation) for operation in finder.interrupted() if not operation.plan.account)
-    return finder.read(STATUS_SECONDS)
+    return finder.read(seconds_left())

@@ -8,7 +8,8 @@ from hsmctl.base.errors import HsmctlError, TimedOut
 def error_hint(error: HsmctlError) -> str:
     """Return the next step after an error. The time limits of the screens have no option."""
     if isinstance(error, TimedOut):
-        return "if it times out again, run the command in a shell with a longer --timeout"
+        in_shell = "if it times out again, run the command in a shell with a longer --timeout"
+        return error.fix + f"; {in_shell}" if error.fix else in_shell
     return error.hint
 
 

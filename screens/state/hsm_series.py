@@ -21,8 +21,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import limits
 
 USUAL_SPAN = timedelta(hours=1)
-SECONDS = 20.0
-"""Time limit for all sources."""
 _METRICS = {
     "keys": KEY_METRIC,
     "users": USER_METRIC,
@@ -65,7 +63,7 @@ def read_history(connection: Connection, cluster: Cluster, hsm_ids: Sequence[str
     clock = connection.clock
     read = partial(_read, connection, cluster, hsm_ids, since)
     series = {}
-    for name, outcome in each(names, read, clock=clock, deadline=clock.monotonic() + SECONDS):
+    for name, outcome in each(names, read, clock=clock):
         if isinstance(outcome, Failed):
             series[name] = HsmSeries(name, (), outcome.error)
         else:

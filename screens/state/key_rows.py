@@ -21,6 +21,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
@@ -46,9 +47,6 @@ from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup, group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 
-_LISTING_SECONDS = 20.0
-REPORT_SECONDS = 150.0
-"""Time limit for cloudhsm-cli to list the keys."""
 _LINT_WORDS = {
     "KY-01": "extractable",
     "KY-02": "may have a copy",
@@ -209,7 +207,7 @@ def list_keys(connection: Connection, cluster: Cluster, check: SyncCheck) -> Lis
             "the keys cannot be read", "the cluster has no ACTIVE HSM", Command("hsm list", cluster=SAME_CLUSTER)
         )
     return connection.use(Keys).list_or_ask_cli(
-        sorted(candidates, key=lambda replica: replica.name in troubled), seconds=_LISTING_SECONDS
+        sorted(candidates, key=lambda replica: replica.name in troubled), seconds=seconds_left()
     )
 
 
@@ -219,7 +217,7 @@ def list_token_keys(connection: Connection, name: str) -> Listing:
     Raises:
         HsmctlError: it did not answer.
     """
-    return connection.use(Keys).list([connection.token(name)], seconds=_LISTING_SECONDS)
+    return connection.use(Keys).list([connection.token(name)], seconds=seconds_left())
 
 
 def read_reports(connection: Connection, listing: Listing) -> CliListing:
@@ -232,11 +230,10 @@ def read_reports(connection: Connection, listing: Listing) -> CliListing:
     listings = connection.use(KeyListings)
     login = connection.login(listing.replica)
     began = connection.clock.now()
-    deadline = connection.clock.monotonic() + REPORT_SECONDS
     with connection.console.open(cluster_id) as console:
         connected = len(console.hsms())
         logins = listings.logins(cluster_id, console.users(), first=login)
-        reported = listings.through(console, logins, deadline=deadline)
+        reported = listings.through(console, logins)
     if not reported.listed_by:
         raise reported.errors[login.user.lower()]
     if reported.unlisted:
@@ -368,6 +365,15 @@ def key_rows(
     kinds = Counter(row.kind for row in rows)
     left_out = sum(row.sync is _NOT_LISTED for row in rows)
     return KeyRows(rows, marks, kinds, sum(row.sync.differs for row in rows), left_out, all_keys.scope)
+
+
+def rows_so_far(keys: Sequence[Key]) -> KeyRows:
+    """Return rows for the first pages of a listing. Nothing is judged, because a key's other half may still come."""
+    rows = [
+        KeyRow(group, _UNCHECKED.mark, _UNCHECKED.brief, _UNCHECKED, (), [None] * (1 + len(group.public)))
+        for group in group_pairs(keys)
+    ]
+    return KeyRows(sorted(rows, key=_order), Counter(row.mark for row in rows), Counter(row.kind for row in rows))
 
 
 def _order(row: KeyRow) -> tuple[bool, int, bytes, str, bytes]:

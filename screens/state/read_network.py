@@ -23,8 +23,6 @@ from hsmctl.net.links import LinkHistories, client_links
 from hsmctl.net.rules.endpoint import Client, parse_client
 from hsmctl.status.client_reach import families_of, reach_by_paths
 
-COLLECT_SECONDS = 90.0
-
 
 async def read_paths(session: ContextSession, cluster: Cluster, more: Sequence[str] = ()) -> Reachability:
     """Evaluate the paths from the context's clients and from `more`. Every view then shows the former.
@@ -33,7 +31,7 @@ async def read_paths(session: ContextSession, cluster: Cluster, more: Sequence[s
         HsmctlError: a client is invalid, or AWS did not answer.
     """
     epoch = session.epoch
-    paths = await call(partial(_read, session.connection, without_absent_hsms(cluster), more), seconds=COLLECT_SECONDS)
+    paths = await call(partial(_read, session.connection, without_absent_hsms(cluster), more))
     if paths.reach:
         session.share(cluster, epoch, reach=Ok(paths.reach))
     return paths

@@ -20,6 +20,7 @@ from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.time_limit import TimeLimit, limited_by
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.checks import KnownTarget, Progress, SyncChecks
@@ -53,7 +54,8 @@ async def run_check(
         known_differences = _differences(before.report)
 
     def run(emit: Callable[[Progress | SyncResult], None]) -> None:
-        emit(connection.use(SyncChecks).check(KnownTarget(connection, cluster), options, emit))
+        with limited_by(TimeLimit(typed=options.seconds)):
+            emit(connection.use(SyncChecks).check(KnownTarget(connection, cluster), options, emit))
 
     check = before
     async for batch in stream_calls(run):

@@ -11,11 +11,9 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.context_session import ShownToken
 
 from hsmctl.base.errors import Denied
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection, is_stored
 from hsmctl.token.rules.mechanism import TokenFacts
-
-_SECONDS = 20.0
-"""Time limit for one token."""
 
 
 class TokenReader:
@@ -48,7 +46,7 @@ class TokenReader:
                 why = f"token {refused_by} refused the same PIN"
                 raise Denied(f"token {token.name} was not opened", why, "correct the PIN, then press r")
             try:
-                return await call(partial(_describe, token.session.connection, token.name), seconds=_SECONDS + 10.0)
+                return await call(partial(_describe, token.session.connection, token.name))
             except Denied:
                 self._refused[source] = token.name
                 raise
@@ -56,4 +54,6 @@ class TokenReader:
 
 def _describe(connection: Connection, name: str) -> TokenFacts:
     replicas = [connection.token(name)]
-    return connection.token_opener.look(replicas, _SECONDS, lambda _, token: token.objects.describe(only_to_show=True))
+    return connection.token_opener.look(
+        replicas, seconds_left(), lambda _, token: token.objects.describe(only_to_show=True)
+    )

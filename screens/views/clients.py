@@ -14,7 +14,6 @@ from hsmctl.screens.frame.row_data import RowData
 from hsmctl.screens.state.background_threads import THREADS, call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.client_rows import (
-    CHECK_SECONDS,
     ClientRow,
     ClusterCheck,
     HostReading,
@@ -51,6 +50,7 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
 from hsmctl.host.rules.probe import PORTS, probe_targets
 from hsmctl.net.probe import NetProbes
@@ -278,7 +278,7 @@ class ClientsScreen(BaseScreen):
 
     async def _check(self, connection: Connection, host: str) -> HostReading:
         async with self._turns:
-            reading = await call(partial(read_host, connection, host), seconds=CHECK_SECONDS + 10.0)
+            reading = await call(partial(read_host, connection, host))
         for check in reading.checks:
             await self.session.read_stored(check.cluster)
         await self._take_probes()
@@ -301,7 +301,7 @@ class ClientsScreen(BaseScreen):
         self.hosts.redraw()
         try:
             for cluster in row.clusters:
-                await call(partial(_probe, self.session.connection, row.name, cluster), seconds=CHECK_SECONDS + 10.0)
+                await call(partial(_probe, self.session.connection, row.name, cluster))
                 await self.session.read_stored(cluster)
         except HsmctlError as error:
             self.warn(error_text(error))
@@ -382,7 +382,7 @@ class ClientsScreen(BaseScreen):
 
 def _probe(connection: Connection, host: str, cluster: Cluster) -> None:
     """Test a host's connections, on a thread; the results are stored."""
-    deadline = connection.clock.monotonic() + CHECK_SECONDS
+    deadline = end_of_limit(connection.clock)
     targets = probe_targets(cluster, PORTS[:1])
     list(connection.use(NetProbes).probe([host], targets, deadline=deadline, cluster_id=cluster.cluster_id))
 

@@ -26,10 +26,10 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.integration.checks import IntegrationChecks
 from hsmctl.integration.rules.finding import CheckedIntegration, summary, worst
 
-_SECONDS = 90.0
 _ORDER = list(FindingLevel)
 _NONE: tuple[Spans, ...] = (
     (("No server or program is set up yet.", TextRole.STRONG),),
@@ -138,7 +138,7 @@ class IntegrationScreen(BaseScreen):
 
     async def _ask(self) -> Sequence[CheckedIntegration]:
         connection = self.session.connection
-        checked = await call(lambda: connection.use(IntegrationChecks).check(seconds=_SECONDS), seconds=2 * _SECONDS)
+        checked = await call(lambda: connection.use(IntegrationChecks).check(seconds=seconds_left()))
         return sorted(checked, key=_rank)
 
     def _detail(self, room: Size) -> list[Spans]:

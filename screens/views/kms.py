@@ -141,8 +141,6 @@ COLUMNS: tuple[TableColumn[KmsLine], ...] = (
 )
 
 
-SECONDS = 120.0
-"""Time limit for reading."""
 _NONE: tuple[Spans, ...] = (
     (("No key store and no imported key was found.", TextRole.STRONG),),
     ((":preflight_store", TextRole.ACCENT), ("  checks whether a cluster can have a key store", TextRole.MUTED)),
@@ -235,11 +233,11 @@ class KmsScreen(BaseScreen):
         """Read and show the key stores before the keys, which take longer and need more rights."""
         connection = self.session.connection
         epoch = self.session.epoch
-        self._stores = await call(lambda: connection.key_stores.all(), seconds=SECONDS)
+        self._stores = await call(lambda: connection.key_stores.all())
         for cluster in self.session.fleet.clusters or ():
             self.session.share(cluster, epoch, stores=Ok(self._stores))
         self._fill(self.own.value)
-        return await call(lambda: connection.use(KmsKeyReader).list(self._stores, imported=True), seconds=SECONDS)
+        return await call(lambda: connection.use(KmsKeyReader).list(self._stores, imported=True))
 
     def _fill(self, keys: KmsKeyList | None) -> None:
         entries = keys.entries if keys else ()

@@ -207,9 +207,6 @@ def _branch(zone: str, index: int, rows: Sequence[tuple[str, list[Span]]]) -> st
     return f"{stroke} az {zone:<3}"
 
 
-LAB_SECONDS = 30.0
-"""Time limit for a request to the lab."""
-
 _ROOMY = 60
 """Width from which each kind of fault is explained."""
 _NONE: tuple[Spans, ...] = (
@@ -340,7 +337,7 @@ class LabScreen(BaseScreen):
     async def _run_in_lab(self, change: Callable[[], str]) -> None:
         """Change the lab, show what was done, and refresh everything."""
         try:
-            self.notify(await call(change, seconds=LAB_SECONDS), markup=False)
+            self.notify(await call(change), markup=False)
         except HsmctlError as error:
             self.warn(error_text(error))
         self.hsmctl_app.look_anew()
@@ -362,12 +359,12 @@ class LabScreen(BaseScreen):
         """Read the lab. The kinds of faults and the scenarios never change, so they are read once."""
         lab = self.session.connection.use(LabRunner)
         if previous := self.own.value:
-            status = await call(lab.status, seconds=LAB_SECONDS)
+            status = await call(lab.status)
             return LabState(status=status, faults=status.faults, kinds=previous.kinds, scenarios=previous.scenarios)
         status, kinds, names = await asyncio.gather(
-            call(lab.status, seconds=LAB_SECONDS),
-            call(lambda: lab.use(LabProgram).kinds(), seconds=LAB_SECONDS),
-            call(lambda: tuple(lab.use(LabProgram).scenarios()), seconds=LAB_SECONDS),
+            call(lab.status),
+            call(lambda: lab.use(LabProgram).kinds()),
+            call(lambda: tuple(lab.use(LabProgram).scenarios())),
         )
         return LabState(status=status, faults=status.faults, kinds=kinds, scenarios=names)
 

@@ -31,8 +31,6 @@ from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
 from hsmctl.posture.rules.judge import PostureResult
 from hsmctl.posture.rules.observation import PostureOutcome
 
-SECONDS = 60.0
-"""Time limit for the check."""
 _WORDS = {PostureOutcome.BROKEN: "failed", PostureOutcome.KEPT: "passed", PostureOutcome.NOT_APPLICABLE: "n/a"}
 
 
@@ -111,8 +109,8 @@ class PostureScreen(ClusterBaseScreen):
         return NO_FIX
 
     async def _ask(self) -> PostureReport:
-        options = PostureOptions(ids=(self._cluster.cluster_id,), seconds=SECONDS)
-        return await call(lambda: self.session.connection.use(PostureChecks).check(options), seconds=2 * SECONDS)
+        options = PostureOptions(ids=(self._cluster.cluster_id,))
+        return await call(lambda: self.session.connection.use(PostureChecks).check(options))
 
     def _detail(self, room: Size) -> list[Spans]:
         """Describe what was seen, why it matters, and the next commands."""

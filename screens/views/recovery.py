@@ -31,6 +31,7 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, printable
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 from hsmctl.recovery.capacity import Capacities
 from hsmctl.recovery.report import RecoveryReports
@@ -38,8 +39,6 @@ from hsmctl.recovery.rules.finding import RecoveryFinding, unread, worst
 from hsmctl.recovery.rules.what_if import after, losses
 from hsmctl.recovery.what_if import WhatIfs
 
-SECONDS = 120.0
-"""Time limit for each part."""
 FORMS = (
     form_command(
         "manifest", "sign the list of keys and users", "recovery", "manifest", changes=False, label="sign key list"
@@ -67,19 +66,22 @@ class RecoveryRow(NamedTuple):
 
 
 def _report(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
-    report = connection.use(RecoveryReports).report(cluster, seconds=SECONDS)
+    report = connection.use(RecoveryReports).report(cluster, seconds=seconds_left())
     groups = {"Backups": report.home, "Failover": report.standby}
     return [RecoveryRow(about, finding) for about, findings in groups.items() for finding in findings]
 
 
 def _zones(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
-    facts = connection.use(WhatIfs).facts(cluster, SECONDS)
+    facts = connection.use(WhatIfs).facts(cluster, seconds_left())
     groups = {f"If {loss.name} fails": after(facts, loss).findings for loss in losses(cluster)}
     return [RecoveryRow(about, finding) for about, findings in groups.items() for finding in findings]
 
 
 def _capacity(connection: Connection, cluster: Cluster) -> list[RecoveryRow]:
-    return [RecoveryRow("Capacity", capacity.finding) for capacity in connection.use(Capacities).read(cluster, SECONDS)]
+    return [
+        RecoveryRow("Capacity", capacity.finding)
+        for capacity in connection.use(Capacities).read(cluster, seconds_left())
+    ]
 
 
 def _topic(finding: RecoveryFinding) -> str:
@@ -178,7 +180,7 @@ class RecoveryScreen(ClusterBaseScreen):
         connection = self.session.connection
         cluster = self.cluster
         try:
-            self._rows_by_part[part] = await call(lambda: _PARTS[part](connection, cluster), seconds=2 * SECONDS)
+            self._rows_by_part[part] = await call(lambda: _PARTS[part](connection, cluster))
         except HsmctlError as error:
             self._errors.append(error)
             self._rows_by_part[part] = [RecoveryRow("", unread(part, Failed(error)))]

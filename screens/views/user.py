@@ -148,9 +148,6 @@ def _time_left(left: timedelta) -> tuple[str, TextRole]:
     return f"{minutes}:{seconds:02d} left at most", time_role
 
 
-USER_SECONDS = 150.0
-"""Time limit for cloudhsm-cli on a client host."""
-
 CREATE = form_command("create_user", "create a user on all HSMs", "user", "create")._replace(key="plus", label="create")
 DELETE = form_command("delete_user", "delete this user from all HSMs", "user", "delete")._replace(
     key="ctrl+d", label="delete"
@@ -355,10 +352,10 @@ class UserScreen(ClusterBaseScreen):
                 self._bundle = None
                 self.warn(error_text(error))
             self._quorum.update()
-        users, _ = await call(lambda: connection.use(UserAccounts).check(cluster), seconds=USER_SECONDS)
+        users, _ = await call(lambda: connection.use(UserAccounts).check(cluster))
         await self.session.read_stored(cluster)
         self.users.show(sorted(users.users, key=lambda user: (user.healthy, user.role, user.name)))
-        quorum = await call(lambda: connection.use(Quorums).state(cluster, users.host), seconds=USER_SECONDS)
+        quorum = await call(lambda: connection.use(Quorums).state(cluster, users.host))
         return UserListing(users=users, quorum=quorum, at=connection.clock.now(), epoch=epoch)
 
     def _verdict(self, listing: UserListing, width: int) -> list[Spans]:
@@ -374,7 +371,7 @@ class UserScreen(ClusterBaseScreen):
     async def _read_activity(self) -> None:
         read = partial(read_recent_events, self.session.connection, self.cluster.cluster_id)
         try:
-            self._activity.draw(partial(_activity_lines, await call(read, seconds=USER_SECONDS)))
+            self._activity.draw(partial(_activity_lines, await call(read)))
         except HsmctlError as error:
             self._activity.draw(partial(_unread_lines, str(error)))
 

@@ -165,7 +165,7 @@ def test_passwords_are_asked_for_before_the_threads_start(world):
         return Secret("correct horse")
 
     context = replace(world.context, password=Source(SourceKind.PROMPT))
-    world.hsmctl(context, folder=world.folder, ask=ask).use(AllClusterChecks).check(SyncRequest(), 0)
+    world.hsmctl(context, folder=world.folder, ask=ask).use(AllClusterChecks).check(SyncRequest())
     assert threads == [threading.current_thread()] * 2
 
 

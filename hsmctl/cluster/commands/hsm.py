@@ -10,6 +10,7 @@ from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.fix import Fix
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, waited
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -200,13 +201,11 @@ def _with_one_fix(plan: Plan, fix: Fix) -> Plan:
 
 @verb("wait", "hsmctl hsm wait", "hsmctl hsm wait cluster-a2b3c4d5e6f --timeout 20m", rare=True)
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
-@timeout_option("60m")
-def wait_hsms(session: Session, cluster: str | None, deadline: float) -> int:
+@timeout_option()
+def wait_hsms(session: Session, cluster: str | None) -> int:
     """Wait until every HSM of a cluster is ACTIVE."""
     cluster_id = session.connection.account.only(cluster).cluster_id
-    settled_cluster = waited(
-        session, session.connection.use(Clusters).wait(cluster_id, _all_active, deadline - session.age())
-    )
+    settled_cluster = waited(session, session.connection.use(Clusters).wait(cluster_id, _all_active, seconds_left()))
     rows, warnings = read_hsm_rows(session, [settled_cluster])
     return session.show(LIST, rows, region=settled_cluster.region, warnings=warnings)
 

@@ -12,6 +12,7 @@ from typing import Protocol
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.progress import awaited
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, patience
 from hsmctl.host.client_host import CommandResult
@@ -103,12 +104,13 @@ class CliChannel:
         check_line(line)
         if replies or needs_session(line):
             self.require_session([line])
-        self.start()
-        if self._dialog:
-            return self._dialog.ask(line, replies)
-        if self._choice.mode is CliMode.AUTO:
-            return self._try_both_modes(line)
-        return self._single.ask(line, self._deadline())
+        with awaited(f"cloudhsm-cli on {self._program.client} ({read.command_name(line)})"):
+            self.start()
+            if self._dialog:
+                return self._dialog.ask(line, replies)
+            if self._choice.mode is CliMode.AUTO:
+                return self._try_both_modes(line)
+            return self._single.ask(line, self._deadline())
 
     def hsms(self) -> tuple[HsmInfo, ...]:
         """Return the HSMs that the program is connected to."""
@@ -121,11 +123,12 @@ class CliChannel:
 
     def log_in(self, login: Login, role: Role, cluster_id: str = "") -> None:
         """Log in with a password; `cluster_id` names a second cluster. A command without a login must come first."""
-        self.start()
-        if self._dialog:
-            self._dialog.ask(login_line(login.user, role, cluster_id), {PASSWORD: login.password})
-        else:
-            self._single.log_in(login, role, cluster_id, self._deadline())
+        with awaited(f"cloudhsm-cli on {self._program.client} (login)"):
+            self.start()
+            if self._dialog:
+                self._dialog.ask(login_line(login.user, role, cluster_id), {PASSWORD: login.password})
+            else:
+                self._single.log_in(login, role, cluster_id, self._deadline())
 
     def has_session(self) -> bool:
         """Open an interactive session with the logins so far, and return whether that is possible.

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Protocol
 
+from hsmctl.base import time_limit
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Unreachable
 
@@ -108,8 +109,5 @@ def _prepare(slave: int) -> None:
 
 def timed_out() -> Unreachable:
     """The error of a terminal without output."""
-    return Unreachable(
-        "no answer from cloudhsm-cli",
-        "timed out",
-        "check that the host reaches the HSMs: " + Command("net probe", cluster=SAME_CLUSTER),
-    )
+    fix = "check that the host reaches the HSMs: " + Command("net probe", cluster=SAME_CLUSTER)
+    return time_limit.timed_out("no answer from cloudhsm-cli", fix=fix)

@@ -265,7 +265,7 @@ def _trailing_cluster(choice: TokenChoice, words: Sequence[str]) -> str | None:
     first, last = words
     if last != first and not _CLUSTER_ID.fullmatch(last) and _is_exportable(choice.of(KeyName.parse(first).uri), last):
         return None
-    return choice.session.trailing_cluster(words, choice.seconds)
+    return choice.session.trailing_cluster(words)
 
 
 def _is_exportable(choice: TokenChoice, text: str) -> bool:

@@ -9,6 +9,7 @@ import re
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.time_limit import larger_limit
 
 NEEDED_HSMS = 2
 _SLOW_REFUSAL = "if a key is on fewer than two HSMs, the key availability check refuses it after about 87 s"
@@ -40,5 +41,6 @@ def one_hsm_fix(component: str) -> str:
 
 def with_likely_cause(time_out: Unreachable) -> Unreachable:
     """Return a time-out of work on keys, with the check as a possible cause."""
-    fix = "add --timeout 2m to get its answer, or look for such keys: " + Command("sync check", cluster=SAME_CLUSTER)
+    check = Command("sync check", cluster=SAME_CLUSTER)
+    fix = f"add --timeout {larger_limit()} to get its answer, or look for such keys: " + check
     return type(time_out)(time_out.what, f"{time_out.why}; {_SLOW_REFUSAL}", fix)

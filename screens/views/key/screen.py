@@ -20,7 +20,6 @@ from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.key_actions import NEEDED_USES, why_unfit_for
 from hsmctl.screens.state.key_rows import (
-    REPORT_SECONDS,
     CliListing,
     KeyRow,
     KeyRows,
@@ -29,6 +28,7 @@ from hsmctl.screens.state.key_rows import (
     list_keys,
     list_token_keys,
     read_reports,
+    rows_so_far,
 )
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.shared_forms import MECHANISMS, TEST_TOKEN
@@ -46,10 +46,12 @@ from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
 from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.progress import Activity, followed
 from hsmctl.base.row_filter import Condition, Filter
 from hsmctl.base.text_format import clock_time, counted
 from hsmctl.key.all_keys import visible_keys
 from hsmctl.key.keys import Listing
+from hsmctl.key.keys_so_far import keys_so_far
 from hsmctl.key.rules.key_conditions import (
     PROPERTIES,
     KeyFacts,
@@ -137,8 +139,6 @@ REPORTS = (
 _STORE_CERTIFICATE = ("key", "cert", "import")
 """Its key is picked in the form: the certificate need not be that of the selected key, or of any."""
 _OF_BOTH_HALVES = ("disable", "enable", "delete")
-_LISTING_SECONDS = 180.0
-"""Time limit for listing keys, including the time to type a password."""
 _MOST_NAMED = 6
 """Number of keys that a form names; the others are counted."""
 _NO_KEY = (
@@ -285,12 +285,15 @@ class KeyScreen(ClusterOrTokenScreen):
         self._joined_problems: Sequence[Problem] = ()
         self._gaps_at_report: set[Hashable] = set()
         self._reports: CliListing | HsmctlError | None = None
+        self._reports_activity = Activity()
         self._reported_in: int | None = None
         """The epoch in which cloudhsm-cli was asked. It is slow, so only a change, a gap or `r` asks it again."""
         self.keys_table: Table[KeyRow] = Table(_COLUMNS, _row_id, id="keys")
         self.keys_table.lists_targets = True
         self.keys_table.rows.properties = RowProperties(PROPERTIES, _rows_meeting)
-        self.own = OwnData(self, "the keys", self._ask, show=self._show_listing, judge=self._verdict)
+        self.own = OwnData(
+            self, "the keys", self._ask, show=self._show_listing, judge=self._verdict, show_part=self._show_part
+        )
         super().__init__(session, subject, self.keys_table)
 
     @property
@@ -341,6 +344,8 @@ class KeyScreen(ClusterOrTokenScreen):
         return next((str(row.key.identity) for row in rows), None)
 
     def _why_no_target(self, verb: str, *, several: bool) -> str:
+        if self.own.value is None and self._rows.rows:
+            return "not all keys have been read, so a key may lack its other half"
         if hidden := self.keys_table.hidden_marks:
             return f"the filter hides {counted(hidden, 'marked key')}; esc removes the filter"
         if not self.chosen:
@@ -560,7 +565,16 @@ class KeyScreen(ClusterOrTokenScreen):
             ask = partial(list_token_keys, connection, self._subject.name)
         else:
             ask = partial(list_keys, connection, self.cluster or self._subject, self.check)
-        return await call(ask, seconds=_LISTING_SECONDS)
+        return await call(ask)
+
+    @work(group="rows", exclusive=True)
+    async def _show_part(self, activity: Activity) -> None:
+        """Show the keys that have arrived, from the library or else from cloudhsm-cli."""
+        rows = await call(lambda: rows_so_far(keys_so_far(activity)))
+        if self.own.value is None:
+            self._rows = rows
+            self.keys_table.show(rows.rows, _COLUMNS)
+            self.verdict.update()
 
     def _show_listing(self, listing: Listing) -> None:
         self._entitle(listing)
@@ -586,14 +600,19 @@ class KeyScreen(ClusterOrTokenScreen):
     @work(group="reports", exclusive=True)
     async def _read_reports(self, listing: Listing) -> None:
         gaps = self._gaps()
+        self._reports_activity = Activity()
+        progress_timer = self.set_interval(1.0, self.verdict.update)
         try:
             ask = partial(read_reports, self.session.connection, listing)
-            self._reports = await call(ask, seconds=REPORT_SECONDS + 10.0)
+            with followed(self._reports_activity):
+                self._reports = await call(ask)
         except HsmctlError as error:
             self._reports = error
         else:
             if failures := self._reports.listing.scope.failures:
                 self.warn(f"not all keys were listed: {'; '.join(failures)}")
+        finally:
+            progress_timer.stop()
         self._gaps_at_report = gaps
         self._join()
 
@@ -610,7 +629,7 @@ class KeyScreen(ClusterOrTokenScreen):
         self._joined_problems = problems
         join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports, problems)
         try:
-            self._rows = await call(join, seconds=_LISTING_SECONDS)
+            self._rows = await call(join)
         except HsmctlError as error:
             self.own.error = error
         if not self.own.error:
@@ -677,6 +696,8 @@ class KeyScreen(ClusterOrTokenScreen):
         verdict = worse_verdict(verdict, self.subject_problems())
         tally = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
         scope = (SPACE, (self._scope(listing).line, TextRole.MUTED))
+        if is_asking and (progress := self._reports_activity.slowest):
+            scope = (SPACE, (f"cloudhsm-cli has {progress.with_estimate}", TextRole.MUTED))
         return [*verdict_lines(*verdict, width), apart(scope, tally, width) if tally else scope]
 
     def _passed_on_token(self) -> str:

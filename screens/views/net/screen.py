@@ -42,6 +42,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted, shortened, some
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.finding import PairResult
@@ -170,8 +171,6 @@ def target_lines(reachability: Reachability, paths: ClientPaths, cluster: Cluste
 
 
 _EXPOSURE = EXPOSURE._replace(key="e")
-PROBE_SECONDS = 20.0
-"""Time limit for the client hosts to try all HSMs."""
 
 _NO_HSM: tuple[Spans, ...] = ((("This cluster has no active HSM.", TextRole.STRONG),),)
 _NO_LINK: tuple[Spans, ...] = (((" No peering, VPN or Direct Connect on its known path.", TextRole.MUTED),),)
@@ -419,7 +418,7 @@ class NetScreen(ClusterBaseScreen):
         self._probed_in = self.session.epoch
         self._show_activity("testing")
         try:
-            until = connection.clock.monotonic() + PROBE_SECONDS
+            until = end_of_limit(connection.clock)
             async for batch in stream(
                 lambda: connection.use(NetProbes).probe(clients, targets, deadline=until, cluster_id=cluster.cluster_id)
             ):

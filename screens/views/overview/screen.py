@@ -214,7 +214,7 @@ class OverviewScreen(ClusterBaseScreen):
     async def _read_events(self) -> None:
         read = partial(recent_events.read_recent_actions, self.session.connection, self.cluster.cluster_id)
         try:
-            self._recent_events = await call(read, seconds=2 * recent_events.SECONDS)
+            self._recent_events = await call(read)
         except HsmctlError as error:
             self._recent_events = error
         self._events.update()

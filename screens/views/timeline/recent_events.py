@@ -15,14 +15,13 @@ from textual.geometry import Size
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clock_time
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
 
 BACK = timedelta(days=1)
-SECONDS = 20.0
-"""Time limit for the sources, in seconds."""
 _WHO = 12
 _ROOMY = 100
 """Width from which the HSM or backup of an event is named."""
@@ -45,7 +44,7 @@ def read_recent_events(connection: Connection, cluster_id: str) -> Timeline:
         HsmctlError: the cluster cannot be read.
     """
     now = connection.clock.now()
-    return connection.use(Timelines).collect(cluster_id, now - BACK, now, SECONDS)
+    return connection.use(Timelines).collect(cluster_id, now - BACK, now, seconds_left())
 
 
 def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents:
@@ -55,7 +54,7 @@ def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents
         HsmctlError: the cluster cannot be read.
     """
     now = connection.clock.now()
-    return recent(read_events(connection, cluster_id, now - BACK, now, SECONDS))
+    return recent(read_events(connection, cluster_id, now - BACK, now, seconds_left()))
 
 
 def recent(timeline: Timeline) -> RecentEvents:

@@ -32,6 +32,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted, instant, shortened
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.time_options import in_utc
 from hsmctl.status.rules.event_groups import EventGroup, folded, where
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
@@ -176,8 +177,6 @@ EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
 )
 
 
-SECONDS = 45.0
-"""Time limit for the sources, in seconds."""
 USUAL = "24h"
 _NAMED = 2
 """Number of sources named for each reason."""
@@ -275,8 +274,8 @@ class TimelineScreen(ClusterBaseScreen):
             until = parse_time(self._until, now)
         else:
             until = now
-        read = partial(read_events, connection, self._cluster.cluster_id, since, until, SECONDS)
-        return await call(read, seconds=2 * SECONDS)
+        read = partial(read_events, connection, self._cluster.cluster_id, since, until, seconds_left())
+        return await call(read)
 
     def _set_period(self, since: str, until: str) -> None:
         """Change the period, if it is valid."""
