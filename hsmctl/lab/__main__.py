@@ -21,7 +21,7 @@ from hsmctl.lab.faults.fault import Parameter, new_fault
 from hsmctl.lab.folder import LabFolder, keep_new_files_private
 
 _COMMANDS = (
-    *("start", "serve", "status", "activate", "seed", "equip", "slow", "stop", "reset"),
+    *("start", "serve", "status", "activate", "seed", "equip", "harden", "slow", "stop", "reset"),
     *("logs", "fault", "clone-for", "context"),
 )
 
@@ -51,6 +51,8 @@ def _run(lab: LabFolder, arguments: argparse.Namespace) -> None:
             _answer(command.seed(lab, arguments.hsm_id, arguments.count))
         case "equip":
             command.equip(lab, arguments.cluster_id)
+        case "harden":
+            command.harden(lab, arguments.cluster_id)
         case "slow":
             command.slow_down(lab, arguments.factor)
         case "stop":
@@ -88,7 +90,7 @@ def _parser() -> argparse.ArgumentParser:
             each.add_argument("--key-changes", type=int, default=0)
             each.add_argument("--copy-time", type=float, default=0.0)
             each.add_argument("--history", choices=("True", "False"), default="False")
-        if name in ("activate", "equip"):
+        if name in ("activate", "equip", "harden"):
             each.add_argument("cluster_id")
         if name == "slow":
             each.add_argument("factor", type=float)

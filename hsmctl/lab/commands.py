@@ -164,6 +164,15 @@ def equip(lab: LabFolder, cluster_id: str) -> None:
     _supervisor(lab).call("equip", cluster_id=cluster_id)
 
 
+def harden(lab: LabFolder, cluster_id: str) -> None:
+    """Give a cluster admins with MFA, quorums, mutual TLS and trusted wrapping keys, unless that was done before.
+
+    Raises:
+        Conflict: the lab is not running, or cannot log in as the cluster's admin.
+    """
+    _supervisor(lab).call("harden", cluster_id=cluster_id)
+
+
 def slow_down(lab: LabFolder, factor: float) -> None:
     """Give the lab the delays of a slow account, multiplied by a factor; 0 removes them.
 

@@ -16,6 +16,8 @@ CRYPTO_USER = "ops_cu"
 """The crypto user of every lab cluster; its password is in the lab's secrets folder."""
 OTHER_USER = "batch_cu"
 """The second crypto user of a lab with applications; only the contexts of the demo have its password."""
+HARDENED_ADMINS = ("admin", "alice", "bob")
+"""The admins of a hardened lab; each has MFA and approves."""
 _ROOTS = ("aws-root.pem", "manufacturer-root.pem")
 _CREDENTIALS_FILE = "aws_credentials.json"
 
@@ -46,6 +48,7 @@ def write_context(lab: LabFolder, configuration: LabConfiguration, hosts: Sequen
         *_table("[context.lab]", values),
         f'password = {{ file = "secrets/{CRYPTO_USER}" }}',
         *(f'passwords.{user} = {{ file = "secrets/{user}" }}' for user in _other_users(configuration)),
+        *_admin_settings(lab, HARDENED_ADMINS),
         "",
         *_table("[context.lab.subnets]", configuration.subnets),
     ]
@@ -77,6 +80,7 @@ def ordinary_context(lab: LabFolder, configuration: LabConfiguration, name: str)
         *_table(f"[context.{name}]", values),
         f"password = {{ file = {_toml(str(lab.secret(CRYPTO_USER)))} }}",
         *(f"passwords.{user} = {{ file = {_toml(str(lab.secret(user)))} }}" for user in other_users),
+        *_admin_settings(lab, HARDENED_ADMINS[1:]),
         "",
         *_table(f"[context.{name}.subnets]", configuration.subnets),
     ]
@@ -111,6 +115,26 @@ def write_credential_helper(lab: LabFolder) -> Path:
     helper = lab.secret("credential_helper.sh")
     write_private(helper, "\n".join(lines).encode())
     return helper
+
+
+def admin_key_file(lab: LabFolder, admin: str) -> Path:
+    """Return the file with the key of a hardened lab's admin, for MFA and approvals."""
+    return lab.secret(f"{admin}.pem")
+
+
+def is_hardened(lab: LabFolder) -> bool:
+    """Return whether `lab up --hardened` has given the admins their keys."""
+    return admin_key_file(lab, HARDENED_ADMINS[-1]).exists()
+
+
+def _admin_settings(lab: LabFolder, admins_without_password: Sequence[str]) -> list[str]:
+    """Return the lines with the key of each admin of a hardened lab, and with the passwords that a context lacks."""
+    if not is_hardened(lab):
+        return []
+    return [
+        *(f"passwords.{admin} = {{ file = {_toml(str(lab.secret(admin)))} }}" for admin in admins_without_password),
+        *(f"admin_keys.{admin} = {_toml(str(admin_key_file(lab, admin)))}" for admin in HARDENED_ADMINS),
+    ]
 
 
 def _other_users(configuration: LabConfiguration) -> tuple[str, ...]:

@@ -14,10 +14,12 @@ from hsmctl.lab.aws.gateway import ControlCall
 from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.client.host import EmulatedHost, start_hosts
 from hsmctl.lab.client.software import configure
-from hsmctl.lab.context import CRYPTO_USER, write_credential_helper
+from hsmctl.lab.configuration import LabConfiguration
+from hsmctl.lab.context import CRYPTO_USER, write_context, write_credential_helper
 from hsmctl.lab.faults.fault import new_fault
 from hsmctl.lab.faults.injection import FaultInjector
 from hsmctl.lab.folder import LabFolder, write_private
+from hsmctl.lab.hardening import harden
 from hsmctl.lab.history import History
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.managed_hsm import ManagedHsm
@@ -66,6 +68,7 @@ class SupervisorCalls:
             "activate": self._activate,
             "seed": self._seed,
             "equip": self._equip,
+            "harden": self._harden,
             "slow": self._slow_down,
             "stop": self._stop,
             "inject": self._inject,
@@ -121,6 +124,14 @@ class SupervisorCalls:
                 configure(host.installation, cluster_id, addresses, authority.read_bytes())
             self._history.catch_up(cluster_id)
             self._workload.start(cluster_id, authority)
+        return {}
+
+    def _harden(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Harden a cluster, and name the admins' keys in the lab's own context."""
+        hsms = [hsm for hsm in self._fleet.hsms() if hsm.place.cluster_id == wanted["cluster_id"]]
+        harden(self._lab, hsms, self._clients, self._password)
+        if configuration := LabConfiguration.read(self._lab):
+            write_context(self._lab, configuration, self._clients)
         return {}
 
     def _slow_down(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -13,6 +13,7 @@ from typing import assert_never
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.base.clock import SystemClock
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import counted
@@ -95,6 +96,18 @@ class LabRunner(Service):
             yield from self._seed(cluster, options.seed_keys)
         self._check_nodes(_NOT_UP)
         self._program.equip(cluster.cluster_id)
+
+    def harden(self) -> None:
+        """Give the lab's cluster admins with MFA, quorums of 2 of 3, enforced mutual TLS and trusted wrapping keys.
+
+        Raises:
+            Conflict: the lab has only other clusters than its own, or cannot log in as the admin.
+        """
+        cluster = self._cluster(self.connection.lab_connection())
+        if cluster is None:
+            why = f"it has no cluster named {_CLUSTER_NAME}"
+            raise Conflict("cannot harden the lab", why, Command("lab reset", cluster=None, options={"--yes": True}))
+        self._program.harden(cluster.cluster_id)
 
     def slow_down(self, factor: float) -> None:
         """Give the running lab the delays of a slow account, multiplied by a factor; 0 removes them."""

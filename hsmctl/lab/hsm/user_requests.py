@@ -22,6 +22,7 @@ from hsmctl.lab.hsm.user import User, UserRole, user_from
 
 Arguments = Mapping[str, Any]
 Answer = Mapping[str, object]
+_ONE_KEY = "Quorum and MFA have to use the same key"
 
 
 Handler = Callable[[Administration, ClientLogin, Arguments], Answer]
@@ -136,10 +137,12 @@ def _change_mfa(hsm: Administration, client: ClientLogin, args: Arguments) -> An
     key = args.get("public_key")
     if key is not None:
         check_challenge(key, client.challenges.pop(user.name, None), args.get("tokens"))
+        if user.quorum and user.public_key != key and not args.get("change_quorum"):
+            raise Refused("", _ONE_KEY)
     hsm.users.set_password(user.name, str(args["password"]), keep_mfa=False, keep_quorum=False)
-    changed = replace(hsm.users.named(user.name), mfa=key is not None, public_key=key)
-    # MFA and quorum share one key, so a new MFA key ends the quorum registration unless the request includes it.
-    hsm.users.store(replace(changed, quorum=bool(key and user.quorum and args.get("change_quorum"))))
+    # MFA also registers the user as an approver, and its removal ends that (user guide 2023, quorum and MFA).
+    changed = replace(hsm.users.named(user.name), mfa=key is not None, quorum=key is not None, public_key=key)
+    hsm.users.store(changed)
     hsm.log_user_change("change password", changed)
     return {}
 
@@ -148,7 +151,7 @@ def _register_quorum(hsm: Administration, client: ClientLogin, args: Arguments) 
     user = hsm.users.named(client.user)
     key = str(args["public_key"])
     if user.mfa and user.public_key != key:
-        raise Refused("", "Quorum and MFA have to use the same key")
+        raise Refused("", _ONE_KEY)
     check_challenge(key, client.challenges.pop(user.name, None), args.get("tokens"))
     hsm.users.store(replace(user, quorum=True, public_key=key))
     return {}

@@ -51,6 +51,7 @@ class LabUp:
     "hsmctl lab up --empty --clients 3 --closed-groups",
     "hsmctl lab up --workload --key-changes 6000",
     "hsmctl lab up --slow",
+    "hsmctl lab up --hardened",
     limit=LONG,
     repeats=True,
     aliases=("start",),
@@ -123,6 +124,9 @@ class LabUp:
     show_default=True,
     help="Multiply the delays of --slow, which this implies; 0 removes them.",
 )
+@click.option(
+    "--hardened", is_flag=True, help="Set up admins with MFA, quorums of 2 of 3, mutual TLS and trusted wrapping keys."
+)
 @click.option("--demo", is_flag=True, help="Give a new lab applications, two client hosts and a day of history.")
 @click.option("--empty", is_flag=True, help="Create subnets and a client host, but no cluster.")
 def up(
@@ -142,6 +146,7 @@ def up(
     closed_groups: bool,
     workload: bool,
     slow: bool,
+    hardened: bool,
     demo: bool,
     empty: bool,
 ) -> int:
@@ -170,9 +175,14 @@ def up(
     if demo and existing is None:
         existing = DEMO
     options = _as_made(options, existing)
+    if hardened:
+        _check_can_harden(options, empty=empty)
     began = connection.clock.monotonic()
     for line in connection.use(LabRunner).up(options, empty=empty):
         session.out.say(line)
+    if hardened:
+        connection.use(LabRunner).harden()
+        session.out.say("hardened: the keys of the admins admin, alice and bob are in the lab's folder secrets")
     took = connection.clock.monotonic() - began
     if slow or typed("slow_factor"):
         connection.use(LabRunner).slow_down(slow_factor)
@@ -201,6 +211,16 @@ def _check_workload(*, workload: bool, empty: bool) -> None:
         raise UsageError("--workload with --empty", "the applications need the lab's cluster", "leave out one of them")
     if not workload and (typed("key_changes") or typed("copy_time")):
         raise UsageError("--key-changes or --copy-time", "they apply only to a lab with applications", "add --workload")
+
+
+def _check_can_harden(options: LabOptions, *, empty: bool) -> None:
+    if empty:
+        raise UsageError("--hardened with --empty", "there is no cluster to harden", "leave out one of them")
+    if options.key_changes:
+        why = "the lab's applications have no client certificate"
+        raise UsageError("--hardened with --workload or --demo", why, "use a lab without applications")
+    if options.hsm_type == "hsm1.medium":
+        raise UsageError("--hardened with hsm1.medium", "that type has no mutual TLS", "leave out one of them")
 
 
 def _as_made(asked: LabOptions, made: LabOptions | None) -> LabOptions:

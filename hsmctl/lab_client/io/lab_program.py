@@ -64,6 +64,10 @@ class LabProgram:
         """Configure the client host's CloudHSM client for a cluster, unless it is already configured."""
         self._run("equip", cluster_id)
 
+    def harden(self, cluster_id: str) -> None:
+        """Give a cluster admins with MFA, quorums, mutual TLS and trusted wrapping keys."""
+        self._run("harden", cluster_id)
+
     def slow_down(self, factor: float) -> None:
         """Give the lab the delays of a slow account, multiplied by a factor; 0 removes them."""
         self._run("slow", str(factor))
