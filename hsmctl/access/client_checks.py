@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
+from hsmctl.access.mtls_policy import MtlsPolicies, certificate_paths
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionValue
@@ -21,14 +23,17 @@ from hsmctl.cluster.rules.client_addresses import refusal
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
     AVAILABILITY,
+    CERTIFICATE,
     TUNNEL,
     ClientFinding,
     ClientState,
     Component,
     ConfiguredCluster,
     ExpectedClient,
+    certificate_command,
     check_client,
 )
+from hsmctl.host.rules.mtls import NO_CERTIFICATE
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.serving import NotServed, hsm_addresses, serving
@@ -172,7 +177,58 @@ class ClientChecks(Service):
         has_cli = any(component.name == "cli" for component in state.components)
         accepts_clients = bool(cluster.active_hsms) and cluster.state not in BEFORE_TLS
         if connect_until is not None and has_cli and accepts_clients:
-            return *findings, self._connection_finding(cluster, state, findings, connect_until)
+            connection = self._connection_finding(cluster, state, findings, connect_until)
+            return self._with_certificate_findings(cluster, state, findings, connection, connect_until)
+        return findings
+
+    def _with_certificate_findings(
+        self,
+        cluster: Cluster,
+        state: ClientState,
+        findings: Sequence[ClientFinding],
+        connection: ClientFinding,
+        deadline: float,
+    ) -> tuple[ClientFinding, ...]:
+        """Add the result of the connection test, and before it the client certificates that the cluster rejects."""
+        is_connected = connection.level is not FindingLevel.BAD
+        if is_connected and not any(certificate_paths(state, cluster.cluster_id).values()):
+            return *findings, connection
+        read = partial(self._certificate_findings, cluster, state, is_connected=is_connected)
+        try:
+            rejections = within(read, "trust anchors", clock=self.clock, deadline=deadline)
+        except HsmctlError:  # the connection test has said what is known
+            return *findings, connection
+        reported = {finding.component for finding in findings if finding.what == CERTIFICATE}
+        rejections = [finding for finding in rejections if finding.component not in reported]
+        for rejection in rejections:
+            if rejection.component == "cli" and not is_connected:
+                connection = replace(
+                    connection, says=f"cloudhsm-cli cannot connect: {rejection.says}", fix=rejection.fix
+                )
+        return *findings, *rejections, connection
+
+    def _certificate_findings(self, cluster: Cluster, state: ClientState, *, is_connected: bool) -> list[ClientFinding]:
+        """Return a finding for each component without a certificate that the cluster needs and accepts."""
+        policies = self.use(MtlsPolicies)
+        policy = policies.current(cluster)
+        if policy is None or not policy.anchors:
+            return []
+        problems = policies.trust(state, cluster.cluster_id, policy.anchors).problems
+        if not problems:
+            return []
+        is_enforced = policies.with_enforcement(cluster, policy).is_enforced
+        level = FindingLevel.BAD if is_enforced or not is_connected else FindingLevel.WARN
+        findings = []
+        for component, problem in problems.items():
+            says = problem
+            if problem == NO_CERTIFICATE:
+                if is_enforced is False:
+                    continue
+                says += ", and the cluster enforces mTLS" if is_enforced else ", and the cluster may enforce mTLS"
+            fix = certificate_command(state.host)
+            findings.append(
+                ClientFinding(host=state.host, component=component, what=CERTIFICATE, level=level, says=says, fix=fix)
+            )
         return findings
 
     def _other_cluster_finding(self, cluster: Cluster, host: str, served: Sequence[Cluster]) -> ClientFinding:

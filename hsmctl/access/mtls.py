@@ -2,7 +2,7 @@
 
 Enforcement drops every connection without a client certificate at once. So it is refused until these checks pass: every
 HSM has the trust anchors, the anchors and client certificates are valid long enough, two client hosts connect with a
-certificate, the user `admin` can act, and neither KMS nor an unregistered source would be cut off.
+certificate, the user `admin` can act, and no registered host, KMS or unregistered source would be cut off.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.admins import AdminPlans, Admins
+from hsmctl.access.admin_plans import AdminPlans
+from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Partial, Unreachable, UsageError, after_change
@@ -27,12 +28,14 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess, Approval
+from hsmctl.host.rules.client_check import certificate_command
 from hsmctl.host.rules.mtls import (
-    LEAST_HOSTS,
     LEAST_LIFE,
     MAX_ANCHORS,
+    NO_CERTIFICATE,
     Anchor,
     MtlsEnforcement,
+    MtlsPolicy,
     MtlsState,
     admin_problem,
     date_or_unknown,
@@ -41,6 +44,7 @@ from hsmctl.host.rules.mtls import (
 )
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import ADMIN_NAME, FULL
+from hsmctl.key.admins import Admins
 from hsmctl.sync.evidence_check import EvidenceChecks
 
 if TYPE_CHECKING:
@@ -57,27 +61,21 @@ _REQUIREMENTS: Mapping[str, str] = {
     KMS: "no KMS key store uses the cluster",
     ANCHORS: "every HSM has the trust anchors",
     LASTING: f"trust anchors are valid for {LEAST_LIFE.days} more days",
-    HOSTS: f"{LEAST_HOSTS} client hosts present a certificate that is valid for {LEAST_LIFE.days} more days",
+    HOSTS: f"enough client hosts present a certificate that is valid for {LEAST_LIFE.days} more days",
     ADMIN: "the user admin can log in on every HSM",
 }
 _PROBLEMS: Mapping[str, str] = {
     KMS: "a KMS key store uses the cluster",
     ANCHORS: "the trust anchors are not on every HSM",
     LASTING: f"a trust anchor expires within {LEAST_LIFE.days} days",
-    HOSTS: f"{LEAST_HOSTS} client hosts must present a certificate that is valid for {LEAST_LIFE.days} more days",
+    HOSTS: f"too few client hosts present a certificate that is valid for {LEAST_LIFE.days} more days",
     ADMIN: "the user admin cannot log in on every HSM",
 }
 _FIXES: Mapping[str, str] = {
     KMS: "mTLS cannot be enforced on a cluster that KMS uses",
     ANCHORS: Command("mtls register", Blank("FILE"), cluster=SAME_CLUSTER),
     LASTING: "register a trust anchor that expires later, then give the clients certificates issued by it",
-    HOSTS: "run for each host: "
-    + Command(
-        "client configure",
-        Blank("HOST"),
-        cluster=SAME_CLUSTER,
-        options={"--client-cert": Blank("PATH"), "--client-key": Blank("PATH")},
-    ),
+    HOSTS: "run for each host: " + certificate_command(Blank("HOST")),
     ADMIN: Command("user list", cluster=SAME_CLUSTER),
 }
 _EFFECTS = ChangeEffects(service=QuorumTopic.CLUSTER)
@@ -97,6 +95,8 @@ class ReferenceInputs(Inputs):
     """A trust anchor that is registered."""
 
     reference: str
+    certificate: str | None = None
+    """In PEM, so that the journal tells which trust anchors an earlier backup has."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -190,18 +190,24 @@ class MutualTls(AdminPlans):
             Conflict: there is no such anchor, or it is the only one and mTLS is enforced.
             Unreachable: it is the only one, and reading whether mTLS is enforced has failed.
         """
-        references = [anchor.reference for anchor in self._anchors(cluster, access.host)]
-        if reference not in references:
+        certificates = {anchor.reference: anchor.certificate for anchor in self._anchors(cluster, access.host)}
+        if reference not in certificates:
             raise Conflict(
                 f"no trust anchor {reference}",
-                f"the cluster has: {', '.join(references) or 'none'}",
+                f"the cluster has: {', '.join(certificates) or 'none'}",
                 Command("mtls status", cluster=SAME_CLUSTER),
             )
         says = f"deregister trust anchor {reference}"
-        step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, ReferenceInputs(reference=reference))
+        inputs = ReferenceInputs(reference=reference, certificate=certificates[reference])
+        step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, inputs)
         step = replace(step, undone_by="mtls register")
-        warnings = self._check_last_anchor(cluster) if len(references) == 1 else ()
-        return self._plan(cluster, access, says, (step,), _EFFECTS, warnings)
+        remaining = tuple(pem for other, pem in certificates.items() if other != reference)
+        if not remaining:
+            return self._plan(cluster, access, says, (step,), _EFFECTS, self._check_last_anchor(cluster))
+        plan = self._plan(cluster, access, says, (step,), _EFFECTS)
+        before = MtlsPolicy(anchors=tuple(certificates.values()))
+        host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=remaining), before)
+        return replace(plan, preconditions=(*plan.preconditions, *host_checks))
 
     def _check_last_anchor(self, cluster: Cluster) -> tuple[str, ...]:
         """Refuse to take the only trust anchor while mTLS may be enforced; returns a warning if no login can tell."""
@@ -245,7 +251,10 @@ class MutualTls(AdminPlans):
         interlocks = [self._interlock(key, cluster, access) for key in _INTERLOCKS]
         warnings = ("connections without a client certificate are dropped immediately",)
         plan = self._plan(cluster, access, title, (step,), _EFFECTS, warnings)
-        return replace(plan, preconditions=(*plan.preconditions, *interlocks, sources))
+        host_checks: tuple[Precondition, ...] = ()
+        if anchors := tuple(anchor.certificate for anchor in self._anchors(cluster, access.host)):
+            host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=anchors, is_enforced=True))
+        return replace(plan, preconditions=(*plan.preconditions, *interlocks, *host_checks, sources))
 
     def _interlock(self, key: str, cluster: Cluster, access: AdminAccess) -> Precondition:
         inputs = InterlockInputs(cluster_id=cluster.cluster_id, host=access.host).stored()
@@ -299,7 +308,7 @@ class MutualTls(AdminPlans):
             with self.connection.console.open(cluster_id, host) as console:
                 entry = console.configuration().of(cluster_id)
                 if entry is None or not entry.client_certificate:
-                    return "no client certificate is configured"
+                    return NO_CERTIFICATE
                 pem = self.connection.clients.read(host, entry.client_certificate)
                 _certificates().check(pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE)
                 if not console.hsms():

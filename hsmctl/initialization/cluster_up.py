@@ -8,6 +8,7 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
+from hsmctl.access.mtls_guard import MtlsGuard, waivable
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Certificates, Cluster, HsmState, called, existing_clusters, is_id
 from hsmctl.aws.cluster_section import new_section
@@ -182,6 +183,7 @@ class ClusterUp(Service):
             steps = ()
         else:
             proofs += self._host_proofs(cluster, hosts, target, steps, anchor)
+            proofs += self._mtls_proofs(cluster, hosts, new.backup)
             proofs += self._password_proofs(cluster, request)
             proofs += self._quota_proofs(added_hsms, request.hsms)
         if cluster.cluster_id:  # the plan that creates a cluster has warned of its zones
@@ -281,6 +283,14 @@ class ClusterUp(Service):
         if request.second_sink:
             later = replace(later, second_sink=second_sink)
         return later
+
+    def _mtls_proofs(self, cluster: Cluster, hosts: ChosenHosts, backup_id: str) -> Proofs:
+        """Check before a restore that the backup's mutual TLS accepts the hosts."""
+        if cluster.cluster_id or not backup_id:
+            return Proofs()
+        states = [host.state for host in (hosts.main, *hosts.others)]
+        checks = self.use(MtlsGuard).check_restore(self.use(Clusters).backup(backup_id), states)
+        return Proofs(tuple(map(waivable, checks)))
 
     def _host_proofs(
         self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step], anchor: str | None

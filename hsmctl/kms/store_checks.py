@@ -1,4 +1,4 @@
-"""Finds key stores, and checks clusters against the requirements of KMS. Nothing is changed and nobody logs in."""
+"""Finds key stores, and checks clusters against the requirements of KMS. Nothing is changed."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from hsmctl.access.mtls_policy import MtlsPolicies
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Blank, Command
@@ -110,8 +111,10 @@ class StoreChecks(Service):
     def _users(self, cluster: Cluster, host: str | None) -> KmsUserFacts:
         with self.connection.console.open(cluster.cluster_id, host) as console:
             configured = console.configuration().of(cluster.cluster_id)
-            return KmsUserFacts(
-                user=next((user for user in console.users() if user.name == KMS_USER), None),
-                connected=len(console.hsms()),
-                may_enforce_mtls=bool(configured and configured.client_certificate and console.anchors()),
-            )
+            user = next((user for user in console.users() if user.name == KMS_USER), None)
+            connected = len(console.hsms())
+            may_enforce_mtls = bool(configured and configured.client_certificate and console.anchors())
+        enforces_mtls: bool | None = False
+        if may_enforce_mtls:
+            enforces_mtls = self.use(MtlsPolicies).is_enforced(cluster)
+        return KmsUserFacts(user=user, connected=connected, enforces_mtls=enforces_mtls)

@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 
+from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
@@ -118,13 +119,14 @@ class Drills(Service):
         steps = (*restore.steps, *drill_steps(client, subnet.zone, self._comparison_inputs(backup, signed)))
         inputs = DrillInputs(drill=drill, source=source, backup=backup.backup_id, region=restore.region)
         checks = (each for each in restore.preconditions if not each.waived)
+        mtls_checks = self.use(MtlsGuard).check_restore(backup, [self.connection.clients.look(client.name)])
         return replace(
             restore,
             title=f"restore test of {backup.backup_id} of {source} in a temporary cluster",
             noun=NOUN,
             subject=f"drill-{source}",
             steps=inputs.added_to(steps),
-            preconditions=(_is_signed(signed), *checks, self._hsm_quota(clusters, client.hsms)),
+            preconditions=(_is_signed(signed), *checks, *mtls_checks, self._hsm_quota(clusters, client.hsms)),
             warnings=tuple(_warnings(client, signed.manifest.taken_at, self._backup_time(backup))),
             cost=self._cost(client.hsms, steps),
         )

@@ -223,6 +223,7 @@ def prepared(world):
     world.cluster.client_certificate = "/client.pem"
     world.consoles = MemoryConsoles(world.cluster, "app1", "app2")
     world.clients.certificates = dict.fromkeys(("app1", "app2"), CA.below("app", NOW, ca=False).pem)
+    world.clients.shown = dict.fromkeys(("app1", "app2"), "/client.pem")
     return world
 
 

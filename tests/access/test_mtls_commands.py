@@ -35,6 +35,7 @@ def ready() -> World:
     cluster.client_certificate = "/client.pem"
     world.consoles = type(world.consoles)(cluster, "app1", "app2")
     world.clients.certificates = {"app1": CLIENT, "app2": CLIENT}
+    world.clients.shown = {"app1": "/client.pem", "app2": "/client.pem"}
     return world
 
 

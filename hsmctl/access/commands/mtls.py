@@ -10,6 +10,7 @@ import click
 
 from hsmctl.access.commands.quorum import client_option
 from hsmctl.access.mtls import MutualTls
+from hsmctl.access.mtls_guard import ALLOW_UNREACHABLE
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, waive
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.evidence import Grade
@@ -28,6 +29,10 @@ from hsmctl.host.rules.mtls import MtlsEnforcement, MtlsState
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import FULL
 from hsmctl.net.commands.exposure import reaching
+
+_allow_unreachable = click.option(
+    ALLOW_UNREACHABLE, metavar="REASON", default="", help="Allow although a client host could no longer connect."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,14 +103,18 @@ def register(session: Session, file: str, reach: AdminOptions, options: ChangeOp
 
 @verb("deregister", "hsmctl -c prod mtls deregister 0x01 --confirm d5e6f7", rare=True)
 @click.argument("reference")
+@_allow_unreachable
 @through()
 @changes
-def deregister(session: Session, reference: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Remove a trust anchor. If mTLS is enforced, clients with its certificates can no longer connect."""
+def deregister(
+    session: Session, reference: str, allow_unreachable: str, reach: AdminOptions, options: ChangeOptions
+) -> int:
+    """Remove a trust anchor. Refused if mTLS is enforced and a client host still has a certificate of it."""
 
     def plan() -> Plan:
         cluster, access = reach.resolve(session)
-        return session.connection.use(MutualTls).plan_deregister(cluster, access, reference)
+        deregistration = session.connection.use(MutualTls).plan_deregister(cluster, access, reference)
+        return deregistration.waiving({ALLOW_UNREACHABLE: allow_unreachable})
 
     return run_change(session, options, plan)
 
@@ -114,20 +123,24 @@ def deregister(session: Session, reference: str, reach: AdminOptions, options: C
 @click.option(
     "--allow-sources", metavar="REASON", default="", help="Enforce although unregistered sources can reach the HSMs."
 )
+@_allow_unreachable
 @through()
 @changes
-def enforce(session: Session, allow_sources: str, reach: AdminOptions, options: ChangeOptions) -> int:
+def enforce(
+    session: Session, allow_sources: str, allow_unreachable: str, reach: AdminOptions, options: ChangeOptions
+) -> int:
     """Require a client certificate for every connection. Connections without one are dropped at once.
 
-    Refused if a KMS key store uses the cluster, if an anchor is missing on an HSM or expires within 180 days, if fewer
-    than two client hosts present a valid certificate, if the user admin cannot act, or if unregistered sources can
-    reach the HSMs.
+    Refused if a KMS key store uses the cluster, if an anchor is missing on an HSM or expires within 180 days, if a
+    client host presents no valid certificate, if the user admin cannot act, or if unregistered sources can reach the
+    HSMs.
     """
 
     def plan() -> Plan:
         cluster, access = reach.resolve(session)
         sources = _sources(session, cluster.cluster_id).waived_by(allow_sources)
-        return session.connection.use(MutualTls).plan_enforce(cluster, access, MtlsEnforcement.CLUSTER, sources)
+        enforcement = session.connection.use(MutualTls).plan_enforce(cluster, access, MtlsEnforcement.CLUSTER, sources)
+        return enforcement.waiving({ALLOW_UNREACHABLE: allow_unreachable})
 
     return run_change(session, options, plan)
 

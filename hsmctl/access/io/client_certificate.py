@@ -63,7 +63,7 @@ class ClientCertificates:
             raise Conflict(
                 "client certificate", f"it has a weak signature ({hash_name})", "have it signed with SHA-256"
             )
-        if not any(_is_issued_by_anchor(parsed_certificate, anchor) for anchor in anchors):
+        if _anchor_of(certificate, anchors) is None:
             raise Conflict(
                 "client certificate",
                 "it was not issued by a registered trust anchor",
@@ -76,6 +76,21 @@ class ClientCertificates:
                 "issue a new certificate",
             )
 
+    def rejection(self, certificate: str, anchors: Sequence[str], now: datetime) -> str:
+        """Return why an HSM with these trust anchors would reject a client's certificate file, or else nothing."""
+        try:
+            leaf = _parse(certificate, "client certificate")
+        except UsageError:
+            return "its client certificate is not in PEM"
+        if leaf.not_valid_after_utc < now:
+            return f"its client certificate expired on {leaf.not_valid_after_utc:%Y-%m-%d}"
+        anchor = _anchor_of(certificate, anchors)
+        if anchor is None:
+            return f"no trust anchor vouches for its client certificate, issued by {leaf.issuer.rfc4514_string()}"
+        if anchor.not_valid_after_utc < now:
+            return f"the trust anchor of its client certificate expired on {anchor.not_valid_after_utc:%Y-%m-%d}"
+        return ""
+
 
 def _parse(text: str, what: str) -> x509.Certificate:
     try:
@@ -84,11 +99,26 @@ def _parse(text: str, what: str) -> x509.Certificate:
         raise UsageError(what, "not a certificate in PEM", "openssl x509 -noout -in FILE") from error
 
 
-def _is_issued_by_anchor(certificate: x509.Certificate, anchor: str) -> bool:
+def _all_certificates(text: str) -> list[x509.Certificate]:
     try:
-        return is_issued_by(certificate, _parse(anchor, "trust anchor"))
-    except UsageError:
-        return False
+        return x509.load_pem_x509_certificates(text.encode())
+    except ValueError:
+        return []
+
+
+def _anchor_of(certificate: str, anchors: Sequence[str]) -> x509.Certificate | None:
+    """Return the anchor that vouches for the first certificate of a file, directly or through the others in it."""
+    trusted = [parsed for anchor in anchors for parsed in _all_certificates(anchor)]
+    link, *intermediates = _all_certificates(certificate)
+    while True:
+        for anchor in trusted:
+            if is_issued_by(link, anchor):
+                return anchor
+        issuers = [issuer for issuer in intermediates if _is_authority(issuer) and is_issued_by(link, issuer)]
+        if not issuers:
+            return None
+        link = issuers[0]
+        intermediates.remove(link)
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:

@@ -69,9 +69,15 @@ printf 'cli %s\\netc %s\\n' "$cli" "$etc"
 _CONFIGURE = ("sh", "-c", 'set -f; umask 022; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
 _PROTECT = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
 _FIND = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path" && test -r "$path"')
-_KEY = ("sh", "-c", 'IFS= read -r path; test -r "$path" || exit 3; ! grep -q ENCRYPTED -- "$path"')
-_KEY_UNREADABLE = 3
-"""The exit status of `_KEY` for a file that cannot be read."""
+_KEY = (
+    "sh",
+    "-c",
+    'IFS= read -r path; IFS= read -r cert; test -r "$path" || exit 3; ! grep -q ENCRYPTED -- "$path" || exit 1; '
+    'own=$(openssl pkey -pubout -in "$path") && certified=$(openssl x509 -noout -pubkey -in "$cert") || exit 0; '
+    'test "$own" = "$certified" || exit 4',
+)
+_KEY_PROBLEMS = {3: "it is missing, or this user cannot read it", 4: "it is not the key of the certificate"}
+"""By the exit status of `_KEY`. A host without openssl does not compare the key with the certificate."""
 _OPTIONS = frozenset(
     {"-a", "--client-cert-hsm-tls-file", "--client-key-hsm-tls-file", "--default-retry-mode"}
     | {"--cluster-id", "--region", "--hsm-ca-cert"}
@@ -202,19 +208,21 @@ class HostClients:
             if run.status:
                 raise _refusal(entry, path, run.stderr.decode(errors="replace"))
 
-    def check_key(self, host: str, path: str) -> None:
-        """Check that a private key on the host is readable and has no passphrase. The key is not copied.
+    def check_key(self, host: str, path: str, certificate_path: str = "") -> None:
+        """Check that a private key on the host is readable, has no passphrase and fits a certificate. It is not copied.
 
         Raises:
-            Conflict: it is missing or encrypted. With an encrypted key the client waits forever
+            Conflict: it is missing, encrypted or another. With an encrypted key the client waits forever
                 (user guide, getting-started-setup-mtls).
         """
         with self._clients.connected(host) as (_, files, entry):
-            status = files.run(_as_root(entry, _KEY), f"{path}\n".encode()).status
+            status = files.run(_as_root(entry, _KEY), f"{path}\n{certificate_path}\n".encode()).status
         if status:
-            why = "it is missing, or this user cannot read it" if status == _KEY_UNREADABLE else "it has a passphrase"
+            why = _KEY_PROBLEMS.get(status, "it has a passphrase")
             raise Conflict(
-                f"{host}: {path}", why, "the client needs a private key without a passphrase, with file mode 0600"
+                f"{host}: {path}",
+                why,
+                "the client needs its certificate's key without a passphrase, with file mode 0600",
             )
 
     def close_file(self, host: str, path: str) -> None:

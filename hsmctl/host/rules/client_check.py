@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from pathlib import PurePosixPath
 
 from hsmctl.aws.cluster import Hsm, HsmState
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, change_commands
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import shell_word
@@ -54,6 +54,7 @@ _LOCALHOST = re.compile(r"127\.0\.\d+\.\d+|::1|localhost")
 TUNNEL = "tunnel"
 """The finding about a component that connects through a forwarded port."""
 AVAILABILITY = "availability check"
+CERTIFICATE = "client certificate"
 MOST_SKEW = timedelta(seconds=60)
 
 
@@ -176,6 +177,12 @@ class ExpectedClient:
     is_parked: bool = False
 
 
+def certificate_command(host: str) -> Command:
+    """Return the command that gives every component of a host a client certificate."""
+    options = {"--client-cert": Blank("PATH"), "--client-key": Blank("PATH")}
+    return Command("client configure", host, cluster=SAME_CLUSTER, options=options)
+
+
 def library_beside(cli: str) -> str:
     """Return the path of CloudHSM's PKCS#11 library on a host with this setting `cli`."""
     programs = PurePosixPath(cli).parent
@@ -247,16 +254,11 @@ def _check_client_certificate(
     if missing_files:
         fix = configure
         if component.own_tool:
-            fix = "put the files there, or set other paths: " + change_commands(
-                configure,
-                lambda command: command.changed(
-                    options={"--client-cert": Blank("PATH"), "--client-key": Blank("PATH")}
-                ),
-            )
-        yield "client certificate", FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix
+            fix = "put the files there, or set other paths: " + certificate_command(state.host)
+        yield CERTIFICATE, FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix
     elif unreadable_files and component.name == "cli":
         fix = "cloudhsm-cli runs as the login, without sudo: let that user read the file and enter its folder"
-        yield "client certificate", FindingLevel.BAD, f"the login cannot read {', '.join(unreadable_files)}", fix
+        yield CERTIFICATE, FindingLevel.BAD, f"the login cannot read {', '.join(unreadable_files)}", fix
 
 
 def _check_ports(entry: ConfiguredCluster, configure: str) -> Iterator[_Check]:

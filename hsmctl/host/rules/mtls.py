@@ -20,7 +20,8 @@ MAX_ANCHOR_BYTES = 6980
 LEAST_LIFE = timedelta(days=180)
 """The shortest remaining validity of trust anchors and client certificates when mTLS is enforced."""
 LEAST_HOSTS = 2
-"""How many client hosts must connect with a certificate, so that one can fail."""
+"""How many client hosts must connect with a certificate, so that one can fail; a context with one host needs one."""
+NO_CERTIFICATE = "no client certificate is configured"
 
 
 class MtlsEnforcement(StrEnum):
@@ -57,6 +58,40 @@ class MtlsState:
     """For each client host, why it does not present a valid certificate; empty if it does."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MtlsPolicy:
+    """What a cluster asks of its clients."""
+
+    anchors: tuple[str, ...]
+    """The trust anchors, in PEM."""
+    is_enforced: bool | None = None
+    """None if that is not known."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostTrust:
+    """Whether the trust anchors of a cluster accept the certificates of a client host."""
+
+    host: str
+    problems: Mapping[str, str] = field(default_factory=dict)
+    """By component, why it has no certificate that they accept."""
+    unread: str = ""
+    """Why a certificate of the host could not be read."""
+
+    @property
+    def lacks_only_certificates(self) -> bool:
+        """Return whether its only problem is a missing certificate, which matters only if mTLS is enforced."""
+        return set(self.problems.values()) == {NO_CERTIFICATE}
+
+    @property
+    def reason(self) -> str:
+        """Return the problems in words, each with the components that have it."""
+        components_by_problem: dict[str, list[str]] = {}
+        for component, problem in self.problems.items():
+            components_by_problem.setdefault(problem, []).append(component)
+        return "; ".join(f"{problem} ({', '.join(names)})" for problem, names in components_by_problem.items())
+
+
 def missing_anchors(anchors: Sequence[Anchor]) -> str:
     """The anchors that an HSM lacks, in words; empty if there are none."""
     if not anchors:
@@ -67,12 +102,10 @@ def missing_anchors(anchors: Sequence[Anchor]) -> str:
 def too_few_hosts(problems_by_host: Mapping[str, str]) -> str:
     """Why too few client hosts present a valid certificate; empty if enough do."""
     ready_hosts = [host for host, problem in problems_by_host.items() if not problem]
-    if len(ready_hosts) >= LEAST_HOSTS:
+    if len(ready_hosts) >= min(LEAST_HOSTS, len(problems_by_host)):
         return ""
     problems = "; ".join(f"{host}: {problem}" for host, problem in problems_by_host.items() if problem)
-    if problems:
-        return f"only {len(ready_hosts)} ({problems})"
-    return f"only {len(ready_hosts)}, and the context has no other client host"
+    return f"only {len(ready_hosts)} ({problems})"
 
 
 def admin_problem(users: Sequence[HsmUser]) -> str:

@@ -115,7 +115,7 @@ def show(session: Session, store: str | None, client: str | None) -> int:
 @ca_option
 @time_limited()
 def preflight(session: Session, cluster: str | None, client: str | None, ca: str) -> int:
-    """Check whether a cluster can have a new key store. No login is needed.
+    """Check whether a cluster can have a new key store. The crypto user logs in only if mTLS may be enforced.
 
     Exit 1 if a requirement is not met, 6 if one is unknown.
     """

@@ -30,13 +30,13 @@ _OTHER_SUBNETS = "restore a backup to a cluster in other subnets: " + Command(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KmsUserFacts:
-    """What a client host reports without a login."""
+    """What a client host reports."""
 
     user: HsmUser | None
     connected: int
     """The number of HSMs that the answer covers."""
-    may_enforce_mtls: bool
-    """False if the cluster has no trust anchor, or accepted the host without a client certificate."""
+    enforces_mtls: bool | None
+    """None if only a login could tell, and no crypto user could log in."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -220,8 +220,14 @@ def _no_mtls(users: Outcome[KmsUserFacts]) -> Precondition:
     fix = Command("mtls status", cluster=SAME_CLUSTER)
     if isinstance(users, Failed):
         return _unknown(what, str(users.error), users.error.hint)
-    if users.value.may_enforce_mtls:
-        return _unknown(what, "the client host has a client certificate, and only an admin can read the setting", fix)
+    if users.value.enforces_mtls is None:
+        why = "the client host has a client certificate, and reading the setting needs a crypto user's stored password"
+        return _unknown(what, why, Command("posture check", cluster=SAME_CLUSTER, options={"--rule": "CR-05"}))
+    if users.value.enforces_mtls:
+        fix = "use another cluster, or allow connections without a certificate: " + Command(
+            "mtls release", cluster=SAME_CLUSTER
+        )
+        return _requirement(what, "the cluster enforces mutual TLS", "KMS has no client certificate", fix)
     return replace(_requirement(what, "", "", fix), grade=Grade.INFERRED)
 
 

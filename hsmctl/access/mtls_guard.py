@@ -1,0 +1,149 @@
+"""The guard of mutual TLS: would each client host still connect after a change?
+
+It is asked before mTLS is enforced, a trust anchor is removed or a certificate is configured, and before a host joins
+a cluster or a backup is restored. A host that would be cut off refuses the change; one in doubt is named.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from hsmctl.access.client_checks import BEFORE_TLS, ClientChecks
+from hsmctl.access.mtls_policy import MtlsPolicies
+from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.base.command import Blank, Command, waive
+from hsmctl.base.evidence import Failed, Grade, Ok
+from hsmctl.base.fanout import each
+from hsmctl.change.rules.plan import Plan, Precondition
+from hsmctl.cluster.clusters import Clusters
+from hsmctl.connection import Service
+from hsmctl.host.rules.client_check import ClientState, certificate_command
+from hsmctl.host.rules.mtls import HostTrust, MtlsPolicy
+
+ALLOW_UNREACHABLE = "--allow-unreachable"
+
+
+class MtlsGuard(Service):
+    """Makes the preconditions. Each method returns none if no host is cut off or in doubt."""
+
+    def check_policy(
+        self, cluster: Cluster, afterwards: MtlsPolicy, before: MtlsPolicy | None = None
+    ) -> tuple[Precondition, ...]:
+        """Check every registered host against a new policy; one that the policy `before` rejects too loses nothing."""
+        policies = self.use(MtlsPolicies)
+
+        def judge(host: str) -> HostTrust:
+            state = self.connection.clients.look(host)
+            if self.use(ClientChecks).other_served_clusters(cluster, state):
+                return HostTrust(host=host)
+            trust = policies.trust(state, cluster.cluster_id, afterwards.anchors)
+            if before and trust.problems:
+                earlier_problems = policies.trust(state, cluster.cluster_id, before.anchors).problems
+                new_problems = {name: why for name, why in trust.problems.items() if name not in earlier_problems}
+                return replace(trust, problems=new_problems)
+            return trust
+
+        hosts = self.connection.host_names(cluster, self.connection.clients.names())
+        outcomes = dict(each(hosts, judge, clock=self.clock))
+        trusts = []
+        for host in hosts:
+            outcome = outcomes[host]
+            if isinstance(outcome, Failed):
+                trusts.append(HostTrust(host=host, unread=str(outcome.error)))
+            else:
+                trusts.append(outcome.value)
+        without_login = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name not in hosts]
+        trusts += [HostTrust(host=host, unread="hsmctl has no login there") for host in without_login]
+        if any(trust.problems for trust in trusts):
+            afterwards = policies.with_enforcement(cluster, afterwards)
+        return tuple(map(waivable, _preconditions(trusts, afterwards)))
+
+    def check_host(self, cluster: Cluster, state: ClientState, new_path: str = "") -> tuple[Precondition, ...]:
+        """Check a host that joins a cluster, or that gets the certificate at `new_path` on the host."""
+        if cluster.state in BEFORE_TLS:
+            return ()
+        policies = self.use(MtlsPolicies)
+        policy = policies.current(cluster)
+        if policy is None and new_path:
+            return _preconditions([HostTrust(host=state.host, unread="no host could read the trust anchors")], None)
+        if policy is None or not policy.anchors:
+            return ()
+        trust = policies.trust(state, cluster.cluster_id, policy.anchors, new_path)
+        if trust.problems:
+            policy = policies.with_enforcement(cluster, policy)
+        checks = _preconditions([trust], policy)
+        if not new_path:
+            return checks
+        register = Command("mtls register", Blank("FILE"), cluster=cluster.cluster_id)
+        fix = "give a valid certificate of a registered CA, or first register its CA: " + register
+        return tuple(replace(check, fix=fix) for check in checks)
+
+    def check_restore(self, backup: Backup, states: Sequence[ClientState]) -> tuple[Precondition, ...]:
+        """Check hosts against the trust anchors and the enforcement that come back with a backup."""
+        policies = self.use(MtlsPolicies)
+        policy = policies.of_backup(backup)
+        if policy is None or not policy.anchors:
+            return ()
+        original_id = backup.source_cluster or backup.cluster_id
+        trusts = [policies.trust(state, original_id, policy.anchors) for state in states]
+        fix = (
+            "restore a newer backup, or give the host a certificate of a CA that was registered when this one was "
+            "taken; run there: configure-cli --client-cert-hsm-tls-file FILE --client-key-hsm-tls-file FILE"
+        )
+        return tuple(replace(check, fix=fix) for check in _preconditions(trusts, policy))
+
+    def add_restore_warnings(self, plan: Plan, backup_id: str) -> Plan:
+        """Name the original's hosts that a restored cluster would reject. Its plan sets up no host, so none refuses."""
+        backup = self.use(Clusters).backup(backup_id)
+        hosts = self.connection.host_names(backup.source_cluster or backup.cluster_id, self.connection.clients.names())
+        outcomes = dict(each(hosts, self.connection.clients.look, clock=self.clock))
+        states = [outcome.value for outcome in map(outcomes.get, hosts) if isinstance(outcome, Ok)]
+        warnings = [f"{check.problem}: {check.why}" for check in self.check_restore(backup, states) if not check.holds]
+        return replace(plan, warnings=(*plan.warnings, *warnings))
+
+
+def waivable(check: Precondition) -> Precondition:
+    """Return the check for a command that has the option --allow-unreachable."""
+    if check.holds:
+        return check
+    return replace(check, waiver=ALLOW_UNREACHABLE, fix=check.fix + ", or " + waive(ALLOW_UNREACHABLE, "add"))
+
+
+def _preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tuple[Precondition, ...]:
+    """Return a failed precondition for the hosts that would be cut off, and a partial one for those in doubt."""
+    is_enforced = policy.is_enforced if policy else None
+    cut_off = []
+    doubts = {}
+    for trust in trusts:
+        if not trust.problems:
+            if trust.unread and is_enforced is not False:
+                doubts[trust.host] = trust.unread
+        elif is_enforced:
+            cut_off.append(trust)
+        elif trust.lacks_only_certificates:
+            if is_enforced is None:
+                doubts[trust.host] = f"{trust.reason}, and whether mTLS is enforced could not be read"
+        elif is_enforced is None:
+            cut_off.append(trust)
+        elif policy and policy.anchors:  # AWS does not say whether an HSM that needs no certificate ignores a bad one
+            doubts[trust.host] = f"{trust.reason}; the HSMs may reject it although mTLS is not enforced"
+    checks = []
+    if cut_off:
+        names = ", ".join(trust.host for trust in cut_off)
+        checks.append(
+            Precondition(
+                what=f"{names} can connect afterwards",
+                problem=f"{names} could not connect afterwards",
+                holds=False,
+                grade=Grade.INFERRED,
+                why="; ".join(f"{trust.host}: {trust.reason}" for trust in cut_off),
+                fix="first set a certificate: " + certificate_command(cut_off[0].host),
+            )
+        )
+    if doubts:
+        why = "; ".join(f"{host}: {doubt}" for host, doubt in doubts.items())
+        checks.append(
+            Precondition(what=f"{', '.join(doubts)} can connect afterwards", holds=True, unknown=True, why=why)
+        )
+    return tuple(checks)

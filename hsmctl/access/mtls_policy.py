@@ -1,0 +1,184 @@
+"""What a cluster asks of its clients for mutual TLS, and whether a client host can offer it.
+
+The policy is read through a host that connects. If none does, as for a cluster that has yet to be restored, it is
+derived from the original cluster and from the changes in the journal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from functools import partial
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
+from hsmctl.cluster.clusters import Clusters
+from hsmctl.connection import Service
+from hsmctl.host.rules.client_check import ClientState
+from hsmctl.host.rules.mtls import NO_CERTIFICATE, HostTrust, MtlsEnforcement, MtlsPolicy
+from hsmctl.sync.evidence_check import EvidenceChecks
+
+_TYPE_WITHOUT_MTLS = "hsm1.medium"
+_UNREADABLE = (Conflict, Denied, Unreachable, UsageError)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Change:
+    """A change of mutual TLS in the journal."""
+
+    at: datetime
+    action: str
+    value: str
+    """The trust anchor in PEM, or the level of enforcement."""
+
+
+class MtlsPolicies(Service):
+    """Reads the policies of clusters and the certificates of client hosts. It changes nothing."""
+
+    def current(self, cluster: Cluster) -> MtlsPolicy | None:
+        """Return the policy of a cluster without a login, so perhaps without its enforcement; None if it is unknown."""
+        if cluster.hsm_type == _TYPE_WITHOUT_MTLS:
+            return MtlsPolicy(anchors=(), is_enforced=False)
+        if policy := self.account.once(("trust anchors", cluster.cluster_id), partial(self._read, cluster)):
+            return policy
+        earlier = None
+        if cluster.source_backup_id:
+            earlier = self._of_backup_id(cluster.source_backup_id)
+        return _after(earlier, list(self._changes(cluster.cluster_id)))
+
+    def with_enforcement(self, cluster: Cluster, policy: MtlsPolicy) -> MtlsPolicy:
+        """Add whether mTLS is enforced, unless the policy says so already."""
+        if policy.is_enforced is not None:
+            return policy
+        return replace(policy, is_enforced=self.is_enforced(cluster))
+
+    def is_enforced(self, cluster: Cluster) -> bool | None:
+        """Read the enforcement as the audit does, with the stored password of a crypto user; None if that fails."""
+        read = partial(self.use(EvidenceChecks).policies, cluster, may_prompt=False)
+        level = self.account.once(("mTLS enforcement", cluster.cluster_id), read).enforcement
+        if level not in tuple(MtlsEnforcement):
+            return None
+        return level == MtlsEnforcement.CLUSTER
+
+    def of_backup(self, backup: Backup) -> MtlsPolicy | None:
+        """Return the policy that a cluster restored from a backup has; None if it is unknown."""
+        original_id = backup.source_cluster or backup.cluster_id
+        taken_at = backup.created or self.clock.now()
+        changes = list(self._changes(original_id))
+        earlier_changes = [change for change in changes if change.at <= taken_at]
+        later_changes = [change for change in changes if change.at > taken_at]
+        originals = [cluster for cluster in self.account.described() if cluster.cluster_id == original_id]
+        today = self._read(originals[0]) if originals else None
+        if today is None:
+            return _after(None, earlier_changes)
+        return _before(self.with_enforcement(originals[0], today), later_changes, earlier_changes)
+
+    def trust(self, state: ClientState, cluster_id: str, anchors: Sequence[str], new_path: str = "") -> HostTrust:
+        """Judge the certificate of every component of a host, because each has its own configuration.
+
+        `new_path` is a certificate on the host that replaces them all.
+        """
+        from hsmctl.access.io.client_certificate import ClientCertificates  # loads cryptography
+
+        paths = certificate_paths(state, cluster_id)
+        if new_path:
+            paths = dict.fromkeys(paths, new_path)
+        problems_by_path = {"": NO_CERTIFICATE}
+        unread = ""
+        for path in sorted(set(paths.values()) - {""}):
+            if path in state.missing and not new_path:
+                problems_by_path[path] = f"its client certificate {path} does not exist"
+                continue
+            try:
+                pem = self.connection.clients.read(state.host, path)
+            except _UNREADABLE as error:
+                unread = str(error)
+            else:
+                problems_by_path[path] = ClientCertificates().rejection(pem, anchors, self.clock.now())
+        problems = {
+            component: problems_by_path[path] for component, path in paths.items() if problems_by_path.get(path)
+        }
+        return HostTrust(host=state.host, problems=problems, unread=unread)
+
+    def _read(self, cluster: Cluster) -> MtlsPolicy | None:
+        """Read the trust anchors through any host. If that has no certificate, mTLS is not enforced."""
+        if not cluster.active_hsms:
+            return None
+        try:
+            with self.connection.console.open(cluster.cluster_id) as console:
+                anchors = tuple(anchor.certificate for anchor in console.anchors())
+                entry = console.configuration().of(cluster.cluster_id)
+        except _UNREADABLE:
+            return None
+        if anchors and entry and entry.client_certificate:
+            return MtlsPolicy(anchors=anchors)
+        return MtlsPolicy(anchors=anchors, is_enforced=False)
+
+    def _of_backup_id(self, backup_id: str) -> MtlsPolicy | None:
+        try:
+            backup = self.use(Clusters).backup(backup_id)
+        except _UNREADABLE:  # it has expired
+            return None
+        return self.of_backup(backup)
+
+    def _changes(self, cluster_id: str) -> Iterator[_Change]:
+        """Yield what the journal has of a cluster's trust anchors and enforcement, oldest first."""
+        for operation in self.connection.operations.all():
+            if operation.plan.noun != "mtls" or operation.target != cluster_id:
+                continue
+            for record in operation.steps:
+                value = record.step.inputs.get("certificate") or record.step.inputs.get("level")
+                if record.changed and value:
+                    at = operation.updated_at or operation.plan.made_at
+                    yield _Change(at=at, action=record.step.action, value=value.strip())
+
+
+def certificate_paths(state: ClientState, cluster_id: str) -> dict[str, str]:
+    """Return by component the path of the certificate that it would present to a cluster; empty if it has none.
+
+    A component with one cluster keeps its certificate when it is switched to another.
+    """
+    paths = {}
+    for component in state.components:
+        entries = component.configuration.clusters if component.configuration else ()
+        for entry in entries:
+            if len(entries) == 1 or entry.cluster_id == cluster_id:
+                paths[component.name] = entry.client_certificate
+    return paths
+
+
+def _after(policy: MtlsPolicy | None, changes: Sequence[_Change]) -> MtlsPolicy | None:
+    """Return the policy after these changes; None if neither says which trust anchors there are."""
+    anchors = [anchor.strip() for anchor in policy.anchors] if policy else []
+    is_enforced = policy.is_enforced if policy else None
+    for change in changes:
+        if change.action == AccessAction.SET_ENFORCEMENT:
+            is_enforced = change.value == MtlsEnforcement.CLUSTER
+            continue
+        anchors = [anchor for anchor in anchors if anchor != change.value]
+        if change.action == AccessAction.REGISTER_ANCHOR:
+            anchors.append(change.value)
+    if policy is None and not anchors:
+        return None
+    return MtlsPolicy(anchors=tuple(anchors), is_enforced=is_enforced)
+
+
+def _before(today: MtlsPolicy, later_changes: Sequence[_Change], earlier_changes: Sequence[_Change]) -> MtlsPolicy:
+    """Return the policy before the later changes. The earlier ones count where a later one only repeated them."""
+    undoing_changes = []
+    for change in reversed(later_changes):
+        if change.action == AccessAction.REGISTER_ANCHOR:
+            undoing_changes.append(replace(change, action=AccessAction.DEREGISTER_ANCHOR))
+        elif change.action == AccessAction.DEREGISTER_ANCHOR:
+            undoing_changes.append(replace(change, action=AccessAction.REGISTER_ANCHOR))
+        elif change.value == MtlsEnforcement.CLUSTER:
+            undoing_changes.append(replace(change, value=MtlsEnforcement.NONE))
+        else:
+            undoing_changes.append(replace(change, value=MtlsEnforcement.CLUSTER))
+    changed_values = {change.value for change in later_changes}
+    if not changed_values.isdisjoint(MtlsEnforcement):
+        changed_values.update(MtlsEnforcement)
+    repeated_changes = [change for change in earlier_changes if change.value in changed_values]
+    return _after(today, [*undoing_changes, *repeated_changes]) or today
