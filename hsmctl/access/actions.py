@@ -19,6 +19,7 @@ class AccessAction(StrEnum):
     REMOVE_MFA = "remove-mfa"
     CHECK_USER = "check-user"
     REGISTER_APPROVER = "register-approver"
+    RENEW_REGISTRATION = "renew-registration"
     SET_QUORUM = "set-quorum-value"
     DELETE_TOKENS = "delete-quorum-tokens"
     REGISTER_ANCHOR = "register-trust-anchor"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from hsmctl.access.admins import Admins
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.cluster.approvals import fingerprint, registered_keys
@@ -10,6 +9,7 @@ from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import KEY_MANAGEMENT, KEY_USAGE, ApprovalBundle
 from hsmctl.host.rules.user import Role, check_name
+from hsmctl.key.admins import Admins
 
 
 class ApprovalSigner(Service):

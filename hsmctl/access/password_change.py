@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.admins import Admins
 from hsmctl.access.user_inputs import RoleInputs
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -30,6 +29,7 @@ from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import HsmUser, Role
+from hsmctl.key.admins import Admins
 from hsmctl.password.history import OldPassword, source_text
 from hsmctl.password.io.storage import PasswordStorage
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords, place_uses

@@ -1,17 +1,14 @@
-"""Quorum approvals of a cluster: status, and plans to register approvers and to set quorum values.
-
-M + 1 approvers must remain after every change, where M is the largest value of any service. An approver counts only if
-every connected HSM has the registration.
-"""
+"""Quorum approvals of a cluster: status, and plans to register approvers and to set quorum values."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.admins import AdminPlans, Admins
+from hsmctl.access.admin_plans import AdminPlans
+from hsmctl.access.user_signing_keys import UserSigningKeys
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.polling import Wait
@@ -26,6 +23,7 @@ from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.key_place import planned_key
 from hsmctl.host.rules.quorum import QuorumToken, QuorumTopic, QuorumValues, approvals, check_value
 from hsmctl.host.rules.user import HsmUser, Role, find
+from hsmctl.key.admins import Admins
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
@@ -114,16 +112,24 @@ class Quorums(AdminPlans):
             )
 
     def plan_register(self, cluster: Cluster, access: AdminAccess, key: str) -> Plan:
-        """Plan to register the user who logs in as an approver with this key. It replaces an earlier key."""
+        """Plan to register the user who logs in as an approver with this key. It replaces an earlier key.
+
+        Raises:
+            Conflict: there is no such user, or it has another key for MFA.
+        """
         with self.connection.console.open(cluster.cluster_id, access.host) as console:
             user = find(console.users(), access.admin)
         role = Role.CRYPTO_USER if user.role == Role.CRYPTO_USER else Role.ADMIN
         key = planned_key(key)
+        signing_keys = self.use(UserSigningKeys)
+        access = signing_keys.registration_access(access, user, key)
         says = f"register {key} as the approval key of {access.admin}"
         step = access.step(AccessAction.REGISTER_APPROVER, says, Effect.CHANGE, ApproverInputs(key=key, role=role))
-        return self._plan(
-            cluster, access, f"register {access.admin} as an approver", (step,), ChangeEffects(user=access.admin)
-        )
+        title = f"register {access.admin} as an approver"
+        plan = self._plan(cluster, access, title, (step,), ChangeEffects(user=access.admin), role=role)
+        if user.name not in self.connection.context_of(cluster).admin_keys and not user.mfa:
+            return plan  # no login needs the key
+        return replace(plan, settings=signing_keys.new_setting(cluster, user, key))
 
     def plan_set(self, cluster: Cluster, access: AdminAccess, service: QuorumTopic, value: int) -> Plan:
         """Plan to set the number of approvals that a service needs.

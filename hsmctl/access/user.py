@@ -13,11 +13,12 @@ from datetime import timedelta
 from functools import partial
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.admins import Act, AdminPlans, Admins
+from hsmctl.access.admin_plans import AdminPlans
 from hsmctl.access.password_change import PasswordChanges, log_out_advice, setting_uses
-from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, MfaInputs, RoleInputs, UserInputs
+from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, RoleInputs, UserInputs
 from hsmctl.access.user_keys import add_key_checks
 from hsmctl.access.user_settings import UserSettings
+from hsmctl.access.user_signing_keys import UserSigningKeys, enrolment_command, losses
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, Partial, UsageError
@@ -32,8 +33,9 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import planned_key
-from hsmctl.host.rules.quorum import QuorumTopic
+from hsmctl.host.rules.quorum import QuorumTopic, registration_command
 from hsmctl.host.rules.user import FULL, INCONSISTENT, KMS_USER, HsmUser, Role, Trouble, check_name, find
+from hsmctl.key.admins import Act, Admins
 from hsmctl.password.passwords import Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.remember import remember_deletion
@@ -93,9 +95,7 @@ class UserAccounts(AdminPlans):
                 self._delete, self._find_deletion, uses=admin_uses, secrets=self.use(Admins).secrets
             ),
             **password_changes.runners(),
-            AccessAction.ENROL_MFA: Runner(
-                self._enrol, self._find_enrollment, uses=admin_uses, secrets=self._enrolment_secrets
-            ),
+            **self.use(UserSigningKeys).runners(),
             AccessAction.REMOVE_MFA: Runner(
                 self._disenrol, self._find_disenrollment, uses=setting_uses, secrets=password_changes.secrets
             ),
@@ -168,8 +168,8 @@ class UserAccounts(AdminPlans):
         self.use(PasswordPlaces).check_sink(cluster, name, sink)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
-        steps = (create, _check_step(access, name))
-        plan = self._user_plan(cluster, access, f"create user {name}", steps, ChangeEffects(user=name), sink)
+        steps = (self._with_password_place(create, sink, cluster), _check_step(access, name))
+        plan = self._user_plan(cluster, access, f"create user {name}", steps, ChangeEffects(user=name))
         place = self.use(Passwords).place(name, sink, cluster)
         reuse_warnings = self.use(PasswordPlaces).reuse_warnings(cluster, name, place)
         if role is Role.CRYPTO_USER:
@@ -201,10 +201,10 @@ class UserAccounts(AdminPlans):
         """
         user = self._find(cluster, access, name)
         self.use(PasswordPlaces).check_sink(cluster, user.name, sink)
-        *setting_steps, check = _password_steps(access, user)
-        change = self.use(PasswordChanges).plan(cluster, access, user, tuple(setting_steps), sink)
+        change = self.use(PasswordChanges).plan(cluster, access, user, _password_steps(access, user), sink)
         title = f"change the password of {user.name}"
-        plan = self._user_plan(cluster, access, title, (*change.steps, check), _effects_on_approver(user), sink)
+        steps = self._keeping_access(cluster, access, user, change.steps, sink)
+        plan = self._user_plan(cluster, access, title, steps, _effects_on_approver(user))
         return replace(
             plan,
             preconditions=(*plan.preconditions, *change.preconditions),
@@ -220,15 +220,14 @@ class UserAccounts(AdminPlans):
         user = self._find(cluster, access, name)
         if user.locked == "false":
             raise Conflict(f"user {user.name}", "it is not locked", Command("user list", cluster=SAME_CLUSTER))
-        return self._repair_plan(
-            cluster, access, f"unlock {user.name}", _password_steps(access, user), _effects_on_approver(user)
-        )
+        steps = self._keeping_access(cluster, access, user, _password_steps(access, user))
+        return self._repair_plan(cluster, access, f"unlock {user.name}", steps, _effects_on_approver(user))
 
     def plan_enrol(self, cluster: Cluster, access: AdminAccess, name: str, key: str) -> Plan:
         """Plan to enable MFA for a user with this key.
 
         Raises:
-            Conflict: there is no such user.
+            Conflict: there is no such user, or it is an approver with another key.
             Denied: it is the user of KMS, which can never have had MFA (KMS developer guide, create-keystore).
         """
         users = self.list(cluster, access.host).users
@@ -236,14 +235,12 @@ class UserAccounts(AdminPlans):
         if user.name == KMS_USER:
             raise Denied(f"user {KMS_USER}", "KMS cannot use a user who ever had MFA", "enable MFA for other users")
         key = planned_key(key)
-        inputs = MfaInputs(name=user.name, role=_role(user), key=key)
-        enrol = access.step(
-            AccessAction.ENROL_MFA, f"register {key} as the MFA key of {user.name}", Effect.CHANGE, inputs
-        )
-        steps = (enrol, _check_step(access, user.name))
+        signing_keys = self.use(UserSigningKeys)
+        steps = (*signing_keys.enrolment_steps(access, user, _role(user), key), _check_step(access, user.name))
         plan = self._user_plan(cluster, access, f"enable MFA for {user.name}", steps, _effects_on_approver(user))
         plan = self.use(PasswordChanges).add_stored_password_check(plan, cluster, user.name)
-        return replace(plan, warnings=(*_mfa_warnings(user, users), *plan.warnings))
+        warnings = (*_mfa_warnings(user, users), *plan.warnings)
+        return replace(plan, warnings=warnings, settings=signing_keys.new_setting(cluster, user, key))
 
     def plan_disenrol(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
         """Plan to disable MFA for a user. This also ends a quorum registration.
@@ -254,7 +251,8 @@ class UserAccounts(AdminPlans):
         user = self._find(cluster, access, name)
         if not user.mfa:
             raise Conflict(f"user {user.name}", "MFA is not enabled", Command("user list", cluster=SAME_CLUSTER))
-        steps = (_remove_mfa_step(access, user), _check_step(access, user.name))
+        remove = self._with_password_place(_remove_mfa_step(access, user), "", cluster)
+        steps = (remove, _access_check_step(access, replace(user, mfa="")))
         return self._repair_plan(cluster, access, f"disable MFA for {user.name}", steps, _effects_on_approver(user))
 
     def plan_repair(self, cluster: Cluster, access: AdminAccess, name: str, role: Role | None = None) -> Plan:
@@ -269,7 +267,7 @@ class UserAccounts(AdminPlans):
         _check_order(users, access.admin)
         if Trouble.ROLE in user.troubles and role is None:
             raise UsageError(f"user {user.name}", "its role differs between HSMs", "give the correct role with --role")
-        steps = (*_repair_steps(access, user, role), _check_step(access, user.name))
+        steps = self._keeping_access(cluster, access, user, _repair_steps(access, user, role))
         return self._repair_plan(cluster, access, f"repair user {user.name}", steps, _effects_on_approver(user))
 
     def plan_replicate(self, cluster: Cluster, access: AdminAccess, name: str) -> Plan:
@@ -286,7 +284,7 @@ class UserAccounts(AdminPlans):
                 f"user {user.name}", "every connected HSM has it", Command("user list", cluster=SAME_CLUSTER)
             )
         _check_order(users, access.admin)
-        steps = (_replicate_step(access, user.name, _role(user)), _check_step(access, user.name))
+        steps = (_replicate_step(access, user.name, _role(user)), _access_check_step(access, user))
         return self._repair_plan(cluster, access, f"replicate user {user.name}", steps, ChangeEffects(user=user.name))
 
     def _find(self, cluster: Cluster, access: AdminAccess, name: str) -> HsmUser:
@@ -300,18 +298,20 @@ class UserAccounts(AdminPlans):
         return self.use(PasswordChanges).add_stored_password_check(plan, cluster, effects.user)
 
     def _user_plan(
-        self,
-        cluster: Cluster,
-        access: AdminAccess,
-        title: str,
-        steps: tuple[Step, ...],
-        effects: ChangeEffects,
-        sink: str = "",
+        self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
     ) -> Plan:
         """Return a plan for which the quorum of the service `user` may have to approve."""
         with_quorum = replace(effects, service=QuorumTopic.USER)
-        steps = tuple(self._with_password_place(step, sink, cluster) for step in steps)
-        return self._plan(cluster, access, title, steps, with_quorum, (*_login_warnings(steps), *_warnings(effects)))
+        warnings = (*_login_warnings(steps), *_loss_warnings(steps), *_kms_warnings(effects))
+        return self._plan(cluster, access, title, steps, with_quorum, warnings)
+
+    def _keeping_access(
+        self, cluster: Cluster, access: AdminAccess, user: HsmUser, steps: Sequence[Step], sink: str = ""
+    ) -> tuple[Step, ...]:
+        """Return steps that set a password, then those that give back the user's MFA and registration, and a check."""
+        steps = [self._with_password_place(step, sink, cluster) for step in steps]
+        restoring_steps = self.use(UserSigningKeys).restoring_steps(access, user, steps)
+        return (*steps, *restoring_steps, _access_check_step(access, user))
 
     def _create(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         inputs = CreationInputs.of(step.inputs)
@@ -374,32 +374,6 @@ class UserAccounts(AdminPlans):
             return None
         return {}  # only the user with the other role remains
 
-    def _enrol(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        user = MfaInputs.of(step.inputs)
-        name = user.name
-        role = user.role
-        factor = self.use(Admins).signing_key(user.key)
-        password = self.connection.asked(Prompt(PromptKind.PASSWORD, name), AdminAccess.of(step.inputs).cluster_id)
-        yield from self._as_admin(
-            step, lambda session, approval: session.register_mfa(name, role, password, factor, approval)
-        )
-        return {"user": name}
-
-    def _enrolment_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
-        user = MfaInputs.of(step.inputs)
-        prompt = Prompt(PromptKind.PASSWORD, user.name)
-        yield from self.use(Admins).secrets(step, operation)
-        yield self.use(Admins).key_secret(user.key)
-        yield StepSecret(
-            read=partial(self.connection.asked, prompt, AdminAccess.of(step.inputs).cluster_id), is_new=True
-        )
-
-    def _find_enrollment(self, step: Step, _: StepResults) -> StepResults | None:
-        user = self._user(step)
-        if user and user.mfa == "enabled":
-            return {"user": user.name}
-        return None
-
     def _disenrol(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         user = RoleInputs.of(step.inputs)
         password = yield from self.use(PasswordChanges).new_password(step, earlier_results)
@@ -423,6 +397,7 @@ class UserAccounts(AdminPlans):
         inputs = CoverageInputs.of(step.inputs)
         yield "checking the coverage"
         user = self._user(step)
+        lost_access: StepResults = {}
         if user is None:
             if not inputs.gone:
                 raise _missed_change(inputs.name, "the user does not exist")
@@ -431,8 +406,9 @@ class UserAccounts(AdminPlans):
             if not inputs.gone and user.coverage != FULL:
                 raise _missed_change(inputs.name, f"coverage {user.coverage}")
             coverage = user.coverage
+            lost_access = losses(user, had_mfa=bool(inputs.had_mfa), was_approver=bool(inputs.was_approver))
         look_again_at = self.clock.now() + AGAIN
-        return {"coverage": coverage, "look_again_at": f"{look_again_at:%Y-%m-%d %H:%M} UTC"}
+        return {"coverage": coverage, "look_again_at": f"{look_again_at:%Y-%m-%d %H:%M} UTC", **lost_access}
 
     def _as_admin(self, step: Step, act: Act) -> Wait[None]:
         """Log the admin in, collect approvals if needed, and run the change in the same session."""
@@ -521,7 +497,7 @@ def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequ
     if user.mfa == INCONSISTENT:
         return (_remove_mfa_step(access, user),)
     if _is_locked(user):
-        return _password_steps(access, user)[:-1]  # the caller adds the check
+        return _password_steps(access, user)
     if not user.troubles:
         raise Conflict(f"user {user.name}", "it does not need a repair", Command("user list", cluster=SAME_CLUSTER))
     raise Conflict(f"user {user.name}", user.problems, user.troubles[0].repair(user.name))
@@ -531,10 +507,9 @@ def _password_steps(access: AdminAccess, user: HsmUser) -> tuple[Step, ...]:
     """Return the steps that set a password. A locked user's MFA is disabled first: it would block the change."""
     inputs = RoleInputs(name=user.name, role=_role(user))
     change = access.step(AccessAction.CHANGE_PASSWORD, f"set the password of {user.name}", Effect.CHANGE, inputs)
-    check = _check_step(access, user.name)
     if user.mfa and _is_locked(user):
-        return (_remove_mfa_step(access, user), change, check)
-    return (change, check)
+        return (_remove_mfa_step(access, user), change)
+    return (change,)
 
 
 def _remove_mfa_step(access: AdminAccess, user: HsmUser) -> Step:
@@ -571,8 +546,14 @@ def _check_step(access: AdminAccess, name: str, *, gone: bool = False) -> Step:
     return access.step(AccessAction.CHECK_USER, says, Effect.WAIT, inputs)
 
 
+def _access_check_step(access: AdminAccess, user: HsmUser) -> Step:
+    """Return the last step of a change of a user. It also reports if the user has lost MFA or the registration."""
+    inputs = CoverageInputs(name=user.name, had_mfa=user.mfa or None, was_approver=user.quorum or None)
+    return replace(_check_step(access, user.name), inputs={**access.stored(), **inputs.stored()})
+
+
 def _effects_on_approver(user: HsmUser) -> ChangeEffects:
-    """Return what a change of password or MFA affects: it ends the user's registration as an approver."""
+    """Return what a change of password or MFA affects: it can end the user's registration as an approver."""
     if user.quorum:
         return ChangeEffects(user=user.name, loses=user.name)
     return ChangeEffects(user=user.name)
@@ -600,18 +581,26 @@ def _login_warnings(steps: Sequence[Step]) -> list[str]:
     ]
 
 
-def _warnings(effects: ChangeEffects) -> tuple[str, ...]:
-    """Say what remains to be done: an approver must register again, and KMS must know its user's password."""
+def _loss_warnings(steps: Sequence[Step]) -> list[str]:
+    """Say what the user must set up again, because no step can do it without the user's key."""
+    actions = {step.action for step in steps}
+    user = CoverageInputs.of(steps[-1].inputs)
     warnings = []
-    if effects.loses:
-        register = Command("quorum register", effects.loses, cluster=SAME_CLUSTER, options={"--key": Blank("KEY")})
-        warnings.append(f"{effects.loses} must register as an approver again afterwards: " + register)
-    if effects.user == KMS_USER:
+    if user.had_mfa and AccessAction.REMOVE_MFA in actions and AccessAction.ENROL_MFA not in actions:
+        warnings.append(f"{user.name} must enable MFA again afterwards: " + enrolment_command(user.name))
+    if user.was_approver and AccessAction.RENEW_REGISTRATION not in actions:
         warnings.append(
-            "KMS needs this password before it can connect: "
-            + Command("kms store repair", cluster=None, options={"--ask-password": True})
+            f"{user.name} must register as an approver again afterwards: " + registration_command(user.name)
         )
-    return tuple(warnings)
+    return warnings
+
+
+def _kms_warnings(effects: ChangeEffects) -> tuple[str, ...]:
+    """Say that KMS must know its user's password."""
+    if effects.user != KMS_USER:
+        return ()
+    repair = Command("kms store repair", cluster=None, options={"--ask-password": True})
+    return ("KMS needs this password before it can connect: " + repair,)
 
 
 def _role(user: HsmUser) -> Role:

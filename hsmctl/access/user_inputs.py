@@ -36,9 +36,13 @@ class CreationInputs(RoleInputs):
 
 @dataclass(frozen=True, kw_only=True)
 class MfaInputs(RoleInputs):
-    """A user and the new MFA key."""
+    """A user and the key for MFA and approvals."""
 
     key: str
+    after_setting: str | None = None
+    """Set if an earlier step sets the user's password; `sink` and `rotate` are then those of that step."""
+    replaces: str | None = None
+    """Set if the user has MFA already, with a key that may be another."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -54,3 +58,6 @@ class CoverageInputs(UserInputs):
 
     gone: str = ""
     """Set if no HSM is to have the user."""
+    had_mfa: str | None = None
+    """Set if the user is to have MFA afterwards, as before."""
+    was_approver: str | None = None

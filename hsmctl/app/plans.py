@@ -82,6 +82,10 @@ def next_command(session: Session, plan: Plan, found: Mapping[str, str]) -> str:
         command = Command("sync check", cluster=cluster)
     elif plan.noun == "kms" and any(action.endswith("-kms-key") for action in actions):
         command = Command("kms key list", cluster=None)
+    elif plan.noun == "user":
+        from hsmctl.access.user_signing_keys import restoring_command
+
+        command = restoring_command(found) or command
     elif plan.noun == "client" and not plan.account:
         command = Command("token list", cluster=None)
     elif plan.subject == "clients" and plan.noun == "client":
@@ -124,12 +128,16 @@ def read_ahead(connection: Connection) -> None:
 
 
 def with_warnings(connection: Connection, plan: Plan) -> Plan:
-    """Add warnings about drift, recent changes of others, and the services that the plan can stop."""
+    """Warn about drift, recent changes of others, the services that it can stop and the hosts that it rejects."""
     from hsmctl.app.drift import Drift
     from hsmctl.integration.rules.deletion_warnings import with_service_warnings
     from hsmctl.status.timeline import Timelines
 
     plan = connection.use(Timelines).add_activity_warnings(connection.use(Drift).add_drift_warnings(plan))
+    if plan.noun == "cluster" and plan.steps and (backup_id := plan.steps[0].inputs.get("source_backup")):
+        from hsmctl.access.mtls_guard import MtlsGuard
+
+        plan = connection.use(MtlsGuard).add_restore_warnings(plan, backup_id)
     return with_service_warnings(plan, connection.journal.records)
 
 

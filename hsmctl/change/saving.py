@@ -132,6 +132,7 @@ def _changes(context: Context, own: Context | ClusterEntry, new: NewSettings) ->
     entry = _entry(new.values)
     changes: dict[str, Any] = {key: getattr(entry, key) for key in new.values if "." not in key}
     changes["passwords"] = {**own.passwords, **entry.passwords}
+    changes["admin_keys"] = {**own.admin_keys, **entry.admin_keys}
     if new.add:
         inherited = {
             "crypto_users": context.crypto_users,
@@ -145,7 +146,7 @@ def _changes(context: Context, own: Context | ClusterEntry, new: NewSettings) ->
 
 def _entry(values: Mapping[str, str]) -> ClusterEntry:
     """Typed values as the loader reads them. Their paths are absolute, and their hosts exist."""
-    table: dict[str, Any] = {"passwords": {}}
+    table: dict[str, Any] = {"passwords": {}, "admin_keys": {}}
     for name, text in values.items():
         value = typed_value(parse_key(f"cluster.any.{name}"), text)
         key, _, user = name.partition(".")

@@ -35,9 +35,13 @@ class AdminOptions:
         connection = session.connection
         cluster = connection.account.only(self.cluster)
         host = self.client or connection.console.speaker(cluster.cluster_id)
-        return cluster, AdminAccess(
-            cluster_id=cluster.cluster_id, host=host, admin=self.admin, admin_key=self.admin_key, bundle=self.bundle
-        )
+        return cluster, self.access(session, cluster.cluster_id, host)
+
+    def access(self, session: Session, cluster_id: str, host: str) -> AdminAccess:
+        """Return how the admin reaches a cluster through a host, with the typed key or else the context's."""
+        admin_keys = session.connection.context_of(cluster_id).admin_keys
+        admin_key = self.admin_key or planned_key(admin_keys.get(self.admin.lower(), ""))
+        return AdminAccess(cluster_id=cluster_id, host=host, admin=self.admin, admin_key=admin_key, bundle=self.bundle)
 
 
 def through(*, approved: bool = True, admin: bool = True) -> Callable[[Callable[..., int]], Callable[..., int]]:
@@ -96,8 +100,8 @@ _CLUSTER_AND_CLIENT: tuple[_Option, ...] = (
     ),
 )
 _ADMIN = (click.option("--admin", metavar="NAME", default="admin", show_default=True, help="Admin to log in as."),)
-_MFA_KEY: tuple[_Option, ...] = (
-    click.option("--admin-key", cls=Rare, metavar="FILE", default="", help="Private MFA key of the admin."),
-    passphrase_file_option,
+admin_key_option = click.option(
+    "--admin-key", cls=Rare, metavar="FILE", default="", help="Private MFA key of the admin. Default: from admin_keys."
 )
+_MFA_KEY: tuple[_Option, ...] = (admin_key_option, passphrase_file_option)
 _BUNDLE = (click.option("--bundle", metavar="FILE", default="", help="File for requesting a quorum approval."),)

@@ -40,15 +40,24 @@ def registration(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
     return {"approver": user, "approval_key": fingerprint(public_key), "cluster_id": cluster_id}
 
 
+def enrolment(cluster_id: str, user: str, public_key: str) -> dict[str, str]:
+    """What the journal keeps of a new MFA key."""
+    return {"user": user, "mfa_key": fingerprint(public_key), "cluster_id": cluster_id}
+
+
 def registered_keys(journal: Journal, cluster_id: str) -> dict[str, str]:
-    """The fingerprint of the last key of each user."""
+    """The fingerprint of the last key of each user, who has one for both approvals and MFA."""
     fingerprints = {}
     for record in journal.records():
         results = record.get("found")
         if record.get("kind") != "step-done" or not isinstance(results, Mapping):
             continue
-        if results.get("cluster_id") == cluster_id and "approval_key" in results:
+        if results.get("cluster_id") != cluster_id:
+            continue
+        if "approval_key" in results:
             fingerprints[str(results["approver"])] = str(results["approval_key"])
+        elif "mfa_key" in results:
+            fingerprints[str(results["user"])] = str(results["mfa_key"])
     return fingerprints
 
 

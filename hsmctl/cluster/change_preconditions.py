@@ -27,7 +27,7 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.kms_user import check_unused_by_kms
 from hsmctl.host.rules.key_place import key_uses
-from hsmctl.host.rules.quorum import QuorumTopic, check_enough_left, disputed, largest
+from hsmctl.host.rules.quorum import QuorumTopic, check_enough_left, disputed, largest, remaining_approvers
 from hsmctl.host.rules.user import KMS_USER, check_may_touch
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
@@ -110,9 +110,13 @@ class ChangePreconditions(Service):
     def preconditions(self, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
         """Check the preconditions of a change now. Each can be checked again later."""
         with self.connection.console.open(access.cluster_id, access.host) as console:
-            inputs = _Checked(cluster_id=access.cluster_id, host=console.host, bundle=access.bundle, **asdict(effects))
-            base = Precondition(what="", holds=False, inputs=inputs.stored())
-            return tuple(self._read(replace(base, key=key), console) for key in self._needed_keys(effects))
+            return self.check_on(console, access, effects)
+
+    def check_on(self, console: CliConsole, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
+        """Check the preconditions of a change with a console that is open already."""
+        inputs = _Checked(cluster_id=access.cluster_id, host=console.host, bundle=access.bundle, **asdict(effects))
+        base = Precondition(what="", holds=False, inputs=inputs.stored())
+        return tuple(self._read(replace(base, key=key), console) for key in self._needed_keys(effects))
 
     @property
     def readers(self) -> Mapping[str, Reader]:
@@ -181,11 +185,13 @@ def _approvers(precondition: Precondition, _: Cluster, console: CliConsole) -> P
     """Check that enough approvers remain."""
     name = _Checked.of(precondition.inputs).loses
     quorum_values = console.quorum()[0]
+    users = console.users()
     what = "no quorum is set"
-    if largest(quorum_values):
-        what = f"{largest(quorum_values) + 1} approvers remain without {name}"
+    if needed := largest(quorum_values):
+        remaining = counted(len(remaining_approvers(users, name)), "approver")
+        what = f"without {name}, the quorum of {needed} has {remaining}"
     try:
-        check_enough_left(console.users(), quorum_values, name)
+        check_enough_left(users, quorum_values, name)
     except Conflict as error:
         return replace(precondition, what=what, holds=False, problem=error.what, why=error.why, fix=error.hint)
     return replace(precondition, what=what, holds=True)

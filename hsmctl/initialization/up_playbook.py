@@ -8,7 +8,6 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from hsmctl.access.admins import Admins
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import ClientSteps, install_ca_step
 from hsmctl.access.user import UserAccounts
@@ -34,7 +33,7 @@ from hsmctl.cluster.rules.initialization import check_same_ca
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
-from hsmctl.host.rules.user import FULL
+from hsmctl.host.rules.user import ADMIN_NAME, FULL
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.cluster_up import ClusterUp
 from hsmctl.initialization.playbook import AllClusterSteps
@@ -42,6 +41,7 @@ from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, left_out_warning
 from hsmctl.initialization.up_resumption import UpResumption, switch_reason
+from hsmctl.key.admins import Admins
 from hsmctl.password.passwords import Passwords, place_uses
 from hsmctl.state.rules.initialization import ANCHOR
 from hsmctl.sync.checks import SyncChecks
@@ -211,7 +211,10 @@ class UpSteps(Service):
         if existing is None:
             self.connection.carry_answers(user.cluster, cluster.cluster_id)
             access = AdminAccess(
-                cluster_id=cluster.cluster_id, host=user.host, admin_sink=NewAdmin.of(step.inputs).admin_sink or None
+                cluster_id=cluster.cluster_id,
+                host=user.host,
+                admin_sink=NewAdmin.of(step.inputs).admin_sink or None,
+                admin_key=self.connection.context_of(cluster).admin_keys.get(ADMIN_NAME, ""),
             )
             plan = accounts.plan_create(cluster, access, user.name, user.role)
             check_preconditions(plan)

@@ -15,6 +15,7 @@ from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess
+from hsmctl.key.rules.lost_uses import QUORUM_STOPS
 from hsmctl.key.rules.share_checks import is_as_wanted, user_check
 from hsmctl.key.share import KeyShare, only_report
 from hsmctl.key.shared_labels import SharedLabels
@@ -59,12 +60,13 @@ class NewKeyAccess(Service):
             failure.check()
         if not access.has_quorum:
             return clashes.warnings
-        return clashes.warnings + tuple(
+        unregistered = (
             f"{name} cannot approve yet: "
             + Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
             for name in (owner, *access.users)
             if find(users, name).quorum != ENABLED
         )
+        return (*clashes.warnings, QUORUM_STOPS, *unregistered)
 
     def generate(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
         """Generate a key with a quorum, and return its objects as the token lists them."""

@@ -10,6 +10,7 @@ from hsmctl.key.replication import KeyReplication
 from hsmctl.key.replication_check import ReplicationCheck
 from hsmctl.key.rotation import KeyRotation
 from hsmctl.key.share import KeyShare
+from hsmctl.key.trust import KeyTrust
 
 
 class KeyPlaybook(Service):
@@ -25,6 +26,7 @@ class KeyPlaybook(Service):
             use(KeyReplication),
             use(KeyRotation),
             use(KeyShare),
+            use(KeyTrust),
         )
         return Playbook(
             {action: runner for part in parts for action, runner in part.runners.items()},

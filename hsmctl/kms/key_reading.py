@@ -7,7 +7,6 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any
 
-from hsmctl.access.admins import Admins
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
@@ -18,6 +17,7 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import KMS_USER
+from hsmctl.key.admins import Admins
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, key_reference

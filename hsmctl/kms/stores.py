@@ -13,7 +13,6 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 
-from hsmctl.access.admins import Act, Admins
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore
 from hsmctl.base.command import Blank, Command, waive
@@ -34,6 +33,7 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import FULL, KMS_USER, Role
+from hsmctl.key.admins import Act, Admins
 from hsmctl.kms.io.stores import AwsStoreChanges
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules import preflight
@@ -285,7 +285,9 @@ class KeyStores(Service):
         If the client host cannot be asked, an unmet requirement says why.
         """
         try:
-            ready = self.use(ChangePreconditions).preconditions(access, ChangeEffects(service=QuorumTopic.USER))
+            with self.connection.console.open(access.cluster_id, access.host) as console:
+                ready = self.use(ChangePreconditions).check_on(console, access, ChangeEffects(service=QuorumTopic.USER))
+                ready += self.use(Admins).login_obstacles(access, console.users())
         except HsmctlError as error:
             fix = error.hint + "; or set the password yourself and add --ask-password"
             ready = (

@@ -187,14 +187,14 @@ def test_an_admin_who_is_not_sound_is_mended_by_another(tmp_path: Path) -> None:
 
 
 def test_deleting_is_confirmed_by_the_cluster_and_leaves_enough_approvers(tmp_path: Path) -> None:
-    world = with_approvers(World(), "alice", "bob")
+    world = with_approvers(World(), "bob")
     assert hsmctl(world, "user", "delete", "crypto_user", folder=tmp_path).code == ExitCode.USAGE
     assert hsmctl(world, "user", "delete", "crypto_user", "--confirm", END, folder=tmp_path).code == ExitCode.OK
     world.consoles.cluster.values["quorum"] = 2
     for verb in (["delete", "bob", "--confirm", END], ["change-password", "bob"]):
         ran = hsmctl(world, "user", *verb, folder=tmp_path)
         assert ran.code == ExitCode.CONFLICT
-        assert "this change leaves 2 approvers: the largest quorum value is 2, so 3 must remain" in ran.err
+        assert "this change leaves 1 approver for a quorum of 2" in ran.err
     assert held(world, "bob") == list(HSMS)
 
 

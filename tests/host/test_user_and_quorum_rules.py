@@ -19,6 +19,7 @@ from hsmctl.host.rules.quorum import (
     check_enough_left,
     check_value,
     parse_bundle,
+    spare_warnings,
     token_digest,
 )
 from hsmctl.host.rules.user import HsmUser, Role, check_may_log_in, check_may_touch, check_name, check_password, find
@@ -93,11 +94,28 @@ def test_an_approver_is_an_admin_who_is_registered_on_every_hsm(difference):
     assert approvers([ADMIN, replace(ADMIN, name="bob", **difference)]) == ("admin",)
 
 
-def test_one_approver_more_than_the_largest_quorum_must_remain():
+def test_as_many_approvers_as_the_largest_quorum_must_remain():
     values = {"user": 2, "quorum": 3}
-    check_enough_left(admins(5), values, "admin0")
-    with pytest.raises(Conflict, match="leaves 3 approvers"):
-        check_enough_left(admins(4), values, "admin0")
+    check_enough_left(admins(4), values, "admin0")
+    with pytest.raises(Conflict, match="leaves 2 approvers for a quorum of 3"):
+        check_enough_left(admins(3), values, "admin0")
+
+
+def test_a_locked_approver_counts_only_for_the_change_of_another_locked_one():
+    first, second, third = admins(3)
+    locked_second = replace(second, locked="true")
+    check_enough_left([replace(first, locked="true"), locked_second, third], {"user": 2}, first.name)
+    with pytest.raises(Conflict) as refusal:
+        check_enough_left([first, locked_second, third], {"user": 2}, first.name)
+    assert f"user repair {second.name}" in refusal.value.hint
+
+
+@pytest.mark.parametrize(
+    ("count", "value", "name", "warns"),
+    [(3, 2, "admin0", True), (4, 2, "admin0", False), (2, 2, "bob", False), (1, 0, "admin0", False)],
+)
+def test_a_change_warns_if_no_approver_is_to_spare(count, value, name, warns):
+    assert bool(spare_warnings(admins(count), {"user": value}, name)) is warns
 
 
 @pytest.mark.parametrize("values", [{"user": 2}, {"user": None, "quorum": 2}], ids=["too few", "disputed"])

@@ -14,7 +14,6 @@ from support.schema_check import validate
 from support.sync.applications import hold_keys, owned_key, stored_password
 from support.world import CLUSTER, HSMS, NOW, REGION, ZONES, lab_context
 
-from hsmctl.access.signing_keys import SigningKeyOpener
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, policy
@@ -22,6 +21,7 @@ from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.creation_checks import Quota
+from hsmctl.key.signing_keys import SigningKeyOpener
 from hsmctl.recovery.io.manifest_files import SignedManifest
 
 BEFORE_CREATION, BEFORE_COMPARISON = 4, 22

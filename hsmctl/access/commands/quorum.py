@@ -15,7 +15,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, through
-from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.change import ChangeOptions, changes, run_change, saves_settings
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -117,8 +117,12 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
 @click.option("--key", metavar="KEY", required=True, help=KEY)
 @through(approved=False, admin=False)
 @changes
+@saves_settings
 def register(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Register an admin or crypto user as an approver. The user logs in and signs with the new key."""
+    """Register an admin or crypto user as an approver. The user logs in and signs with the new key.
+
+    A user with MFA must register the MFA key.
+    """
 
     def plan() -> Plan:
         cluster, access = replace(reach, admin=check_name(name)).resolve(session)

@@ -122,7 +122,9 @@ def delete_user(session: Session, name: str, reach: AdminOptions, options: Chang
 @through()
 @changes
 def change_password(session: Session, name: str, sink: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Set a user's password on every HSM. An approver must register again afterwards.
+    """Set a user's password on every HSM.
+
+    An approver is registered again if `admin_keys` names the key, and must otherwise do that afterwards.
 
     If the context says where the user's password is kept, a new one is generated, and replaces the old one there.
     That is refused while another cluster reads the same place. An admin's old password is kept for backups; see
@@ -181,8 +183,12 @@ def replicate_user(session: Session, name: str, reach: AdminOptions, options: Ch
 @click.option("--key", metavar="KEY", required=True, help=KEY)
 @through()
 @changes
+@saves_settings
 def enrol(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Enable MFA for a user. The key signs one MFA token for each HSM, now and at every login."""
+    """Enable MFA for a user, or replace the key. It signs one MFA token for each HSM, now and at every login.
+
+    An approver must use the key that is registered for approvals, and stays an approver.
+    """
     return run_change(session, options, lambda: _users(session).plan_enrol(*reach.resolve(session), name, key))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from importlib import import_module
 from pathlib import Path
 
@@ -185,6 +185,7 @@ class ClusterSettings:
     password: str | None
     """Source of the password, never the password."""
     passwords: Mapping[str, str | None]
+    admin_keys: Mapping[str, str] = field(default_factory=dict)
     crypto_users: tuple[str, ...] | None
     count_only_users: tuple[str, ...]
     customer_ca: str | None
@@ -224,6 +225,8 @@ class ContextDetails:
     """Source of the password, never the password."""
     passwords: Mapping[str, str | None]
     """Sources of other users' passwords."""
+    admin_keys: Mapping[str, str] = field(default_factory=dict)
+    """The path or pkcs11: URI of each admin's key for MFA and approvals."""
     crypto_users: tuple[str, ...]
     count_only_users: tuple[str, ...]
     customer_ca: str | None
@@ -275,6 +278,7 @@ def _details(settings: Settings, config: Path) -> ContextDetails:
         user=context.user or None,
         password=_place(context.password),
         passwords={user: _place(source) for user, source in context.passwords.items()},
+        admin_keys=context.admin_keys,
         crypto_users=context.crypto_users,
         count_only_users=context.count_only_users,
         customer_ca=str(context.customer_ca) if context.customer_ca else None,
@@ -329,6 +333,7 @@ def _cluster(key: str, entry: ClusterEntry) -> ClusterSettings:
         user=entry.user or None,
         password=_place(entry.password),
         passwords={user: _place(source) for user, source in entry.passwords.items()},
+        admin_keys=entry.admin_keys,
         crypto_users=entry.crypto_users,
         count_only_users=entry.count_only_users,
         customer_ca=str(entry.customer_ca) if entry.customer_ca else None,
@@ -412,6 +417,7 @@ EXAMPLE = """\
 # password = { keyring = ["hsmctl", "ops_check"] }
 #            # or { prompt = true }, { file = "…" }, { fd = 3 }, { command = ["pass", "hsm/ops_check"] }
 # passwords.admin = { secretsmanager = "hsm/admin" }    # or { ssm = "…" }; for changes without a terminal
+# admin_keys.admin = "admin.pem"        # key for the login of an admin with MFA
 # crypto_users = ["app_pay"]            # sync check must list their keys too; see passwords
 # count_only_users = ["vendor"]         # sync check --require-keys passes without their passwords
 # customer_ca = "customerCA.crt"

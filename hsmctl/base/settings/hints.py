@@ -36,6 +36,7 @@ _EXAMPLES: Mapping[Kind, str] = {
     Kind.PATH: FILE,
     Kind.PATHS: Blank("FILE,FILE"),
     Kind.LIBRARY: FILE,
+    Kind.KEY_PLACE: FILE,
     Kind.SOURCE: PASSWORD_SOURCE,
 }
 BLANKS = frozenset(

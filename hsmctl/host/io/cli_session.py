@@ -94,12 +94,24 @@ class CliSession:
         self._channel.ask(words, {PASSWORD: password})
 
     def register_mfa(
-        self, name: str, role: Role, password: Secret, factor: SigningKey, approval: Approval | None = None
+        self,
+        name: str,
+        role: Role,
+        password: Secret,
+        factor: SigningKey,
+        approval: Approval | None = None,
+        *,
+        change_quorum: bool = False,
     ) -> None:
-        """Enable MFA. The key signs one token for each HSM; the password is set at the same time."""
+        """Enable MFA. The key signs one token for each HSM; the password is set at the same time.
+
+        With `change_quorum` the key also replaces the one with which the user approves.
+        """
         token = self._files.fresh()
         key = self._files.put(factor.public_key)
         words = f"user change-mfa token-sign --username {name} --role {role} --token {token}"
+        if change_quorum:
+            words += " --change-quorum"
         self._channel.ask(
             words + self._approval_option(approval),
             {PASSWORD: password, SIGNED_TOKEN: lambda: self._sign_file(token, factor), PUBLIC_KEY: lambda: key},

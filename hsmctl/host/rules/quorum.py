@@ -1,8 +1,8 @@
 """Quorum rules: which changes need approvals, who can approve, and how many approvers must remain.
 
-A quorum value of M requires M approvals. M + 1 approvers must remain after every change, so that the loss of one does
-not block the cluster (user guide, best practices for HSM user management). An approver counts only if every connected
-HSM has the registration.
+A quorum value of M requires M approvals. Switching it on needs M + 1 approvers, so that the loss of one does not block
+the cluster (user guide, best practices for HSM user management). Later changes may use up that spare approver, but M
+must remain. An approver counts only if every connected HSM has the registration.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document, reading_fault
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.findings import FindingLevel
-from hsmctl.host.rules.user import HsmUser
+from hsmctl.base.text_format import counted
+from hsmctl.host.rules.user import HsmUser, Role
 
 OFF = 1
 """The quorum value of a service that needs no approvals. Every new cluster has it for all services."""
@@ -221,8 +222,30 @@ def disputed(values: QuorumValues) -> tuple[str, ...]:
     return tuple(service for service, value in values.items() if value is None)
 
 
+def remaining_approvers(users: Sequence[HsmUser], without: str) -> tuple[str, ...]:
+    """Return the approvers to rely on while this user is none.
+
+    AWS does not say whether a locked admin can approve. So one counts only if the user is locked too: otherwise two
+    locked admins would keep each other from being unlocked.
+    """
+    locked_names = {user.name for user in users if user.locked != "false"}
+    others = [name for name in approvers(users) if name != without]
+    if without in locked_names:
+        return tuple(others)
+    return tuple(name for name in others if name not in locked_names)
+
+
+def spare_warnings(users: Sequence[HsmUser], values: QuorumValues, without: str) -> tuple[str, ...]:
+    """Warn if a change of this approver leaves exactly as many others as the quorum needs."""
+    needed = largest(values)
+    remaining = remaining_approvers(users, without)
+    if not needed or without not in approvers(users) or len(remaining) != needed:
+        return ()
+    return (f"without {without}, no approver is to spare: every change needs {' and '.join(remaining)}",)
+
+
 def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: str) -> None:
-    """Refuse a change after which fewer than M + 1 approvers would remain.
+    """Refuse a change after which fewer approvers than the largest quorum value would remain.
 
     `without` is the user who stops being an approver.
 
@@ -237,17 +260,30 @@ def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: s
             Command("quorum set", Blank("SERVICE"), Blank("NUMBER"), cluster=SAME_CLUSTER),
         )
     needed = largest(values)
-    if not needed:
-        return
-    remaining = [name for name in approvers(users) if name != without]
-    removes_approver = without in approvers(users)
-    if removes_approver and len(remaining) < needed + 1:
+    remaining = remaining_approvers(users, without)
+    if without in approvers(users) and len(remaining) < needed:
         raise Conflict(
-            f"this change leaves {len(remaining)} approvers",
-            f"the largest quorum value is {needed}, so {needed + 1} must remain: {', '.join(remaining) or 'none'}",
-            "register another admin first: "
-            + Command("quorum register", Blank("NAME"), cluster=SAME_CLUSTER, options={"--key": Blank("KEY")}),
+            f"this change leaves {counted(len(remaining), 'approver')} for a quorum of {needed}",
+            f"without {without}, only these could approve: {', '.join(remaining) or 'nobody'}",
+            "first get one more approver: " + next_approver_step(users),
         )
+
+
+def next_approver_step(users: Sequence[HsmUser]) -> Command:
+    """Return the next step towards one more approver: register an admin, unlock or repair one, or create one."""
+    admins = [user for user in users if user.role == Role.ADMIN]
+    for admin in admins:
+        if admin.healthy and not admin.approves:
+            return registration_command(admin.name)
+    for admin in admins:
+        if not admin.healthy:
+            return admin.troubles[0].repair(admin.name)
+    return Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": Role.ADMIN})
+
+
+def registration_command(name: str) -> Command:
+    """Return the command with which a user becomes an approver."""
+    return Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
 
 
 def check_value(users: Sequence[HsmUser], values: QuorumValues, service: QuorumTopic, value: int) -> None:
@@ -272,5 +308,5 @@ def check_value(users: Sequence[HsmUser], values: QuorumValues, service: QuorumT
             f"a quorum of {value}",
             f"it needs {needed + 1} registered approvers (one spare); there are {len(approver_names)}: "
             f"{', '.join(approver_names) or 'none'}",
-            Command("quorum register", Blank("NAME"), cluster=SAME_CLUSTER, options={"--key": Blank("KEY")}),
+            next_approver_step(users),
         )

@@ -31,6 +31,7 @@ class KeyAction(StrEnum):
     """An action of its own, so that an older version cannot resume it and create the key without its quorum."""
     RENAME_NEW_KEY = "rename-new-key"
     DELETE_KEY = "delete-key"
+    TRUST_KEY = "trust-key"
     CHANGE_KEY = "change-key"
     COPY_KEY = "copy-key"
     SHARE_KEY = "share-key"

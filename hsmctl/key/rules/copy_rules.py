@@ -165,7 +165,7 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd)
             why = "it is not extractable"
             fix = _CREATE_NEW
         elif "wrap_with_trusted" in key.attributes:
-            why = "only a trusted key may wrap it, and hsmctl cannot mark keys as trusted"
+            why = "only a trusted key may wrap it, and a copy is wrapped with a temporary key"
             fix = "wrap it with a key that an admin has marked as trusted: " + source.command(
                 "key wrap", Blank("KEY"), options={"--by": Blank("TRUSTED_KEY"), "--out": Blank("FILE")}
             )

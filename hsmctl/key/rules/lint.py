@@ -39,7 +39,7 @@ class LintOptions:
     few: int = FEW
     """Maximum number of other users a key may be shared with (KY-09)."""
     guarded: Sequence[str] = ()
-    """Labels of keys that need approvals (KY-09), in addition to CA keys and trusted keys."""
+    """Labels of keys that need approvals (KY-09), in addition to CA keys."""
     periods: Sequence[Period] = ()
     """Maximum ages (KY-07); the first match counts. Default: NIST's."""
 

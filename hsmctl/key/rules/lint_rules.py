@@ -77,6 +77,7 @@ class Broken(NamedTuple):
     """What no longer works after its own step."""
 
 
+TRUST_WRAPPING_KEY = Command("key set", Blank("WRAPPING_KEY"), "trusted=true", cluster=SAME_CLUSTER)
 _DISABLED = "applications can no longer use the disabled key, not even to decrypt, unwrap or verify what it protected"
 
 RULES = {
@@ -106,7 +107,9 @@ RULES = {
             severity=Severity.HIGH,
             says="extractable keys should be wrappable only by trusted keys",
             why="anyone who knows the wrapping key's value can read the key",
-            fix=Command("key set", Blank("KEY"), "wrap_with_trusted=true", cluster=SAME_CLUSTER)
+            fix=TRUST_WRAPPING_KEY
+            + "; "
+            + Command("key set", Blank("KEY"), "wrap_with_trusted=true", cluster=SAME_CLUSTER)
             + ", which cannot be undone",
             stops=what_stops({"wrap_with_trusted": True}),
             basis="PKCS#11 wrap attacks; NIST SP 800-57 part 1, 6.2",
@@ -163,7 +166,7 @@ RULES = {
         Rule(
             rule_id="KY-09",
             severity=Severity.MEDIUM,
-            says="keys should be shared with few users, and CA and trusted keys should require a quorum",
+            says="keys should be shared with few users, and CA keys should require a quorum",
             why="every user it is shared with can use it, and one person alone can change it",
             fix="cloudhsm-cli key unshare, for users who do not need it",
             basis="PCI DSS 3.7.6, dual control; NIST SP 800-53 AC-5",

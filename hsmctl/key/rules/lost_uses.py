@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+QUORUM_STOPS = (
+    "a key with a use quorum cannot sign or wrap over PKCS#11, so applications, key csr, key selfsign and key issue "
+    "cannot use it; only key sign --bundle and cloudhsm-cli can"
+)
 _WHAT_STOPS: Mapping[tuple[str, bool | bytes], str] = {
     ("decrypt", False): "data that was encrypted for this key can no longer be decrypted",
     ("unwrap", False): "keys that were wrapped for this key can no longer be unwrapped",

@@ -11,6 +11,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult, is_named_like_ca
 from hsmctl.key.rules.lint_rules import Broken, Doubt
+from hsmctl.key.rules.lost_uses import QUORUM_STOPS
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 
 Reports = Mapping[Identity, Sequence[ReportedKey]]
@@ -26,11 +27,6 @@ _SHARED = Doubt(
     Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
 )
 _NO_VALUES = Doubt("cloudhsm-cli does not report its quorum values", "update cloudhsm-cli on the client host")
-_QUORUM_STEP = (
-    "create a new key with "
-    + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("LABEL")})
-    + ", and add --share-with USER --use-quorum 2"
-)
 
 
 def reports_of(keys: Iterable[ReportedKey]) -> Reports:
@@ -87,7 +83,7 @@ def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[
                 stops="the applications of that user can no longer use the key",
             )
         if _needs_approval(key, guarded):
-            return _check_approvals(report)
+            return _check_approvals(key, report)
         return None
 
     return RuleCheck(classes=SECRET_CLASSES, result_of=result_of)
@@ -97,22 +93,32 @@ def _unshare(key: ReportedKey) -> str:
     return Command("key unshare", key.reference, cluster=SAME_CLUSTER, options={"--with": Blank("USER")})
 
 
-def _check_approvals(key: ReportedKey) -> RuleCheckResult:
+def _check_approvals(key: Key, report: ReportedKey) -> RuleCheckResult:
     """Whether more than one person decides; approvals can be required for use, for changes, or for both."""
-    if key.use_quorum is None or key.manage_quorum is None:
+    if report.use_quorum is None or report.manage_quorum is None:
         return _NO_VALUES
-    most = max(key.use_quorum, key.manage_quorum)
+    most = max(report.use_quorum, report.manage_quorum)
     if most >= _APPROVALS:
         return None
-    return Broken("can be used and changed without approvals", _QUORUM_STEP)
+    return Broken("can be used and changed without approvals", _quorum_step(key), stops=QUORUM_STOPS)
+
+
+def _quorum_step(key: Key) -> str:
+    """Advise a new key, because only a new key can get a quorum."""
+    kind = key.key_type if key.key_type in ("AES", "EC", "RSA") else Blank("TYPE")
+    options = {"--label": Blank("NEW"), "--share-with": Blank("USER"), "--use-quorum": str(_APPROVALS)}
+    if key.identity.object_class is ObjectClass.PRIVATE and is_named_like_ca(key):
+        options = {"--for": "ca", **options}
+    generate = Command("key generate", kind, cluster=SAME_CLUSTER, options=options)
+    return generate + ", to replace it; or waive the rule, if applications must use the key"
 
 
 def _needs_approval(key: Key, guarded: Sequence[str]) -> bool:
-    """Whether the key is a CA key, a trusted key, or in `guarded`."""
+    """Whether the key is a CA key or in `guarded`. A trusted key is neither: with a quorum it could not wrap."""
     label = text(key.identity.label)
     is_guarded = any(fnmatchcase(label, pattern) for pattern in guarded)
     is_ca_key = key.identity.object_class in SECRET_CLASSES and is_named_like_ca(key)
-    return is_guarded or "trusted" in key.attributes or is_ca_key
+    return is_guarded or is_ca_key
 
 
 def reported_identity(key: ReportedKey) -> Identity | None:

@@ -37,7 +37,7 @@ def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compa
     use = session.connection.use
     one = use(StoreChecks).find(store, reach.cluster) if store or reach.cluster or compare else None
     if one and compare:
-        found = use(KmsKeyReader).compare(one, admin_access(reach, one.cluster_id))
+        found = use(KmsKeyReader).compare(one, admin_access(session, reach, one.cluster_id))
     else:
         found = use(KmsKeyReader).list((one,) if one else session.connection.key_stores.all(), imported=one is None)
     partial = found.unknown or any(entry.backing is Backing.UNKNOWN for entry in found.entries)

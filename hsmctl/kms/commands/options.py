@@ -43,9 +43,6 @@ def run_waived(session: Session, options: ChangeOptions, reasons: Mapping[str, s
     return run_change(session, options, lambda: make().waiving(by_option))
 
 
-def admin_access(reach: AdminOptions, cluster_id: str) -> AdminAccess:
+def admin_access(session: Session, reach: AdminOptions, cluster_id: str) -> AdminAccess:
     """Return how an admin reaches the cluster. No client host is asked yet, because none may be needed."""
-    host = reach.client or ""
-    return AdminAccess(
-        cluster_id=cluster_id, host=host, admin=reach.admin, admin_key=reach.admin_key, bundle=reach.bundle
-    )
+    return reach.access(session, cluster_id, reach.client or "")

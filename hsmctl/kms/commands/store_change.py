@@ -43,7 +43,7 @@ def create(
         cluster = session.connection.account.only(reach.cluster)
         password = KmsPassword.ASK if ask_password else KmsPassword.NEW
         return session.connection.use(KeyStores).create(
-            name, cluster, admin_access(reach, cluster.cluster_id), password, ca
+            name, cluster, admin_access(session, reach, cluster.cluster_id), password, ca
         )
 
     return run_waived(session, options, why, plan)
@@ -115,7 +115,8 @@ def repair(
         connection = session.connection
         found = connection.use(StoreChecks).find(store, reach.cluster)
         to = connection.account.cluster(session.cluster_id(to_cluster)) if to_cluster else None
-        return connection.use(KeyStores).repair(found, admin_access(reach, (to or found).cluster_id), password, to)
+        access = admin_access(session, reach, (to or found).cluster_id)
+        return connection.use(KeyStores).repair(found, access, password, to)
 
     return run_waived(session, options, why, plan)
 

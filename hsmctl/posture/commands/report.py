@@ -164,7 +164,7 @@ def _sign_report(session: Session, data: bytes, key: str) -> _Signed:
     Raises:
         HsmctlError: the key cannot be used.
     """
-    from hsmctl.access.signing_keys import SigningKeyOpener
+    from hsmctl.key.signing_keys import SigningKeyOpener
     from hsmctl.posture.io.detached_signature import key_fingerprint
 
     opened = session.connection.use(SigningKeyOpener).open(

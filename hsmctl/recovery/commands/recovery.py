@@ -109,7 +109,7 @@ def manifest(
     is refused. It has the keys of every crypto user whose password is stored; exit code 6 if one of them could not
     log in.
     """
-    from hsmctl.access.signing_keys import SigningKeyOpener
+    from hsmctl.key.signing_keys import SigningKeyOpener
     from hsmctl.recovery.manifests import Manifests
 
     session.check_account()

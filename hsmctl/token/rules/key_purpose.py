@@ -6,7 +6,7 @@ part 1, 5.2: one use for a key). To combine uses, name each attribute.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import StrEnum
 
 from hsmctl.base.errors import UsageError
@@ -172,7 +172,7 @@ def attribute_warnings(named: Mapping[str, bool], keys: Iterable[Key]) -> Iterat
                 yield f"{key.identity} is not sensitive: anyone with the user's PIN can read its value"
 
 
-def parse_attributes(words: Iterable[str]) -> dict[str, bool]:
+def parse_attributes(words: Iterable[str], also_settable: Collection[str] = ()) -> dict[str, bool]:
     """Parse `name=true` and `name=false`.
 
     Raises:
@@ -184,11 +184,13 @@ def parse_attributes(words: Iterable[str]) -> dict[str, bool]:
         if value not in ("true", "false", "1", "0"):
             raise UsageError(f"--attr {word}", "the value must be true or false", f"--attr {name}=true")
         attribute = name.removeprefix("cka_").replace("-", "_").rpartition(".")[2]
-        if attribute not in _SETTABLE:
+        if attribute not in (*_SETTABLE, *also_settable):
             from difflib import get_close_matches
 
             near = get_close_matches(attribute, _SETTABLE, 1)
-            why = "only an admin can set it" if attribute == "trusted" else "this attribute cannot be set"
+            why = "this attribute cannot be set"
+            if attribute == "trusted":
+                why = "only an admin can set it, with key set once the key exists"
             raise UsageError(
                 f"--attr {word}", why, f"did you mean {near[0]}?" if near else f"choose from: {', '.join(_SETTABLE)}"
             )

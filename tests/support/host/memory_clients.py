@@ -65,6 +65,8 @@ class MemoryCluster:
     trusted_cas: dict[str, str] = field(default_factory=dict)
     """The CA file of cloudhsm-cli by host, in PEM."""
     lists_tokens: bool = True
+    mfa_registers: bool = False
+    """Whether enabling MFA registers the user as an approver, as AWS's guide says, or ends a registration."""
     one_token: bool = False
     """Whether a service can have only one open token, whoever created it; the documentation has both readings."""
     anchors: dict[str, tuple[str, set[str]]] = field(default_factory=dict)
@@ -163,11 +165,18 @@ class MemorySession:
         self._cluster.each(change)
 
     def register_mfa(
-        self, name: str, role: Role, password: Secret, factor: SigningKey, approval: Approval | None = None
+        self,
+        name: str,
+        role: Role,
+        password: Secret,
+        factor: SigningKey,
+        approval: Approval | None = None,
+        *,
+        change_quorum: bool = False,
     ) -> None:
         self._approved(QuorumTopic.USER, approval)
         assert factor.sign(sha256(b"mfa").digest())
-        changed = {"password": password.reveal(), "mfa": True, "failures": 0}
+        changed = {"password": password.reveal(), "mfa": True, "quorum": self._cluster.mfa_registers, "failures": 0}
         self._cluster.each(lambda users: users.update({name: replace(users[name], **changed)}))
 
     def deregister_mfa(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:
@@ -466,7 +475,7 @@ class MemoryClients:
         else:
             self.shown[host] = values[0]
 
-    def check_key(self, host: str, path: str) -> None:
+    def check_key(self, host: str, path: str, certificate_path: str = "") -> None:
         if path != "/k":
             raise Conflict(f"{host}: {path}", "it has a passphrase", "take another")
 

@@ -29,6 +29,10 @@ BITS = 2048
 _NEW_KEY = f"openssl genrsa -out NEW_FILE {BITS}"
 
 
+class _Encrypted(Exception):
+    """A key file has a passphrase."""
+
+
 def open_key_file(place: str, passphrase: Callable[[], Secret], *, for_hsm: bool) -> SigningKey:
     """Load the key of a PEM file. `passphrase` is called only if the file is encrypted."""
     key = _parse_key(place, _read_private_file(Path(place)), passphrase)
@@ -38,6 +42,18 @@ def open_key_file(place: str, passphrase: Callable[[], Secret], *, for_hsm: bool
         raise UsageError(place, "not an RSA or EC key", _NEW_KEY)
     public_pem = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     return SigningKey(public_pem.decode(), partial(_signature, key))
+
+
+def public_key_if_unencrypted(place: str) -> str | None:
+    """Return the public key of a key file for the HSMs, in PEM; None if that needs a passphrase."""
+
+    def refuse_to_ask() -> Secret:
+        raise _Encrypted
+
+    try:
+        return open_key_file(place, refuse_to_ask, for_hsm=True).public_key
+    except _Encrypted:
+        return None
 
 
 def _read_private_file(path: Path) -> bytes:

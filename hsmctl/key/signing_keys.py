@@ -6,7 +6,6 @@ import logging
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from hsmctl.access.io.signing_key_file import BITS, open_key_file
 from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
@@ -14,6 +13,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.connection import Service
 from hsmctl.host.approval import SigningKey
 from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.io.signing_key_file import BITS, open_key_file
 from hsmctl.key.refusals import WeakHash
 from hsmctl.key.rules.algorithm_options import SignatureOptions
 from hsmctl.key.signatures import KeySignatures

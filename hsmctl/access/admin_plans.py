@@ -1,0 +1,63 @@
+"""The plans of changes that an admin makes through a client host."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, ClassVar
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions
+from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess
+from hsmctl.host.rules.quorum import spare_warnings
+from hsmctl.host.rules.user import Role
+from hsmctl.key.admins import Admins
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+
+
+class AdminPlans(Service):
+    """Makes plans, and opens the client host of their steps."""
+
+    noun: ClassVar[str]
+    """The command noun whose playbook runs the plans."""
+
+    @property
+    def _preconditions(self) -> ChangePreconditions:
+        return self.use(ChangePreconditions)
+
+    def _plan(
+        self,
+        cluster: Cluster,
+        access: AdminAccess,
+        title: str,
+        steps: tuple[Step, ...],
+        effects: ChangeEffects,
+        warnings: tuple[str, ...] = (),
+        role: Role = Role.ADMIN,
+    ) -> Plan:
+        """Return a plan with the preconditions that its effects need; `role` is that of the user who logs in."""
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            users = console.users()
+            preconditions = self._preconditions.check_on(console, access, effects)
+            if effects.loses:
+                quorum_values, _tokens = console.quorum()
+                warnings += spare_warnings(users, quorum_values, effects.loses)
+        return Plan(
+            title=title,
+            region=cluster.region,
+            account=self.account.caller().account,
+            made_at=self.clock.now(),
+            cluster_id=cluster.cluster_id,
+            steps=steps,
+            preconditions=(*preconditions, *self.use(Admins).login_obstacles(access, users, role)),
+            noun=self.noun,
+            warnings=warnings,
+        )
+
+    def _open_console(self, step: Step) -> AbstractContextManager[CliConsole]:
+        """Open cloudhsm-cli on the client host of a step."""
+        access = AdminAccess.of(step.inputs)
+        return self.connection.console.open(access.cluster_id, access.host)

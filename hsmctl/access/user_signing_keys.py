@@ -1,0 +1,254 @@
+"""The one key with which a user proves MFA and signs approvals: enrolling it, and registering it again.
+
+A password change, an unlock and a change of MFA can each end a user's registration as an approver, and an unlock also
+ends MFA. AWS's guide says that enrolling registers the user; the steps here work whether or not it does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.access.password_change import PasswordChanges, setting_uses
+from hsmctl.access.user_inputs import MfaInputs, RoleInputs
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.base.polling import Wait
+from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.new_settings import NewSettings
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.cluster.approvals import enrolment, fingerprint, registered_keys, registration
+from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess, Approval
+from hsmctl.host.rules.key_place import planned_key
+from hsmctl.host.rules.quorum import QuorumTopic, registration_command
+from hsmctl.host.rules.user import ENABLED, INCONSISTENT, HsmUser, Role, Trouble, find
+from hsmctl.key.admins import Admins
+from hsmctl.password.passwords import Passwords
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
+
+_SETTING_ACTIONS = (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA)
+
+
+class UserSigningKeys(Service):
+    """Plans and runs the steps that give the HSMs a user's key."""
+
+    def runners(self) -> Mapping[str, Runner]:
+        """Return the runner of each step."""
+        return {
+            AccessAction.ENROL_MFA: Runner(
+                self._enrol, self._find_enrolment, uses=setting_uses, secrets=self._enrolment_secrets
+            ),
+            AccessAction.RENEW_REGISTRATION: Runner(
+                self._renew_registration, lambda _, __: None, uses=setting_uses, secrets=self._user_secrets
+            ),
+        }
+
+    def enrolment_steps(self, access: AdminAccess, user: HsmUser, role: Role, key: str) -> tuple[Step, ...]:
+        """Return the steps that give a user MFA with this key, and keep an approver registered.
+
+        Raises:
+            Conflict: the user is an approver with another key.
+        """
+        inputs = MfaInputs(name=user.name, role=role, key=key)
+        says = f"register {key} as the MFA key of {user.name}"
+        if user.mfa:
+            inputs = replace(inputs, replaces="yes")
+            says += ", in place of the current one"
+        elif user.quorum and self._is_other_key(access, user.name, key):
+            register = Command("quorum register", user.name, cluster=SAME_CLUSTER, options={"--key": key})
+            raise Conflict(
+                f"{key} is not the approval key of {user.name}",
+                "CloudHSM uses one key for MFA and approvals",
+                "give that key with --key, or first replace it: " + register,
+            )
+        enrol = access.step(AccessAction.ENROL_MFA, says, Effect.CHANGE, inputs)
+        if user.quorum:
+            return (enrol, _renewal_step(access, inputs))
+        return (enrol,)
+
+    def registration_access(self, access: AdminAccess, user: HsmUser, key: str) -> AdminAccess:
+        """Return how a user logs in to register this key. With MFA it is the key of the login too.
+
+        Raises:
+            Conflict: the user has another key for MFA.
+        """
+        if not user.mfa:
+            return access
+        if self._is_other_key(access, user.name, key):
+            enrol = Command("user mfa enrol", user.name, cluster=SAME_CLUSTER, options={"--key": key})
+            raise Conflict(
+                f"{key} is not the MFA key of {user.name}",
+                "CloudHSM uses one key for MFA and approvals",
+                "give that key with --key, or replace both: " + enrol,
+            )
+        return replace(access, admin_key=access.admin_key or key)
+
+    def restoring_steps(self, access: AdminAccess, user: HsmUser, steps: Sequence[Step]) -> tuple[Step, ...]:
+        """Return the steps that give back the MFA and the registration that these steps end.
+
+        There are none if the user's key is not at hand, or if the steps set no password.
+        """
+        setting_steps = [step for step in steps if step.action in _SETTING_ACTIONS]
+        if not setting_steps or not (user.mfa or user.quorum):
+            return ()
+        key = self._usable_key(access, user.name)
+        if not key:
+            return ()
+        setting = RoleInputs.of(setting_steps[-1].inputs)
+        inputs = MfaInputs(
+            name=user.name, role=setting.role, sink=setting.sink, rotate=setting.rotate, key=key, after_setting="yes"
+        )
+        restoring = []
+        if any(step.action == AccessAction.REMOVE_MFA for step in steps):
+            says = f"enable MFA for {user.name} again, with {key}"
+            restoring.append(access.step(AccessAction.ENROL_MFA, says, Effect.CHANGE, inputs))
+        if user.quorum:
+            restoring.append(_renewal_step(access, inputs))
+        return tuple(restoring)
+
+    def new_setting(self, cluster: Cluster, user: HsmUser, key: str) -> NewSettings | None:
+        """Return the setting for an admin's new key; None if the context has it, or the user is no admin."""
+        known_place = self.connection.context_of(cluster).admin_keys.get(user.name)
+        if user.role != Role.ADMIN or known_place == key:
+            return None
+        return self.use(Admins).key_setting(cluster, user.name, key)
+
+    def _named_key(self, access: AdminAccess, name: str) -> str:
+        """Return the place of a user's key, from --admin-key or the context; empty if neither names it."""
+        if access.admin.lower() == name and access.admin_key:
+            return access.admin_key
+        return planned_key(self.connection.context_of(access.cluster_id).admin_keys.get(name, ""))
+
+    def _usable_key(self, access: AdminAccess, name: str) -> str:
+        """Return the place of a user's key; empty if it is not named, cannot be read, or is known to be outdated."""
+        place = self._named_key(access, name)
+        if not place:
+            return ""
+        try:
+            key_fingerprint = self.use(Admins).key_fingerprint(place)
+        except (Denied, UsageError):
+            return ""
+        registered = registered_keys(self.journal, access.cluster_id).get(name)
+        if key_fingerprint and registered and key_fingerprint != registered:
+            return ""
+        return place
+
+    def _is_other_key(self, access: AdminAccess, name: str, key: str) -> bool:
+        """Return whether a key is known not to be the user's. The HSMs do not show which key they have.
+
+        It may be the user's if this machine registered it last, or if the user's key is said to be in its place.
+        """
+        admins = self.use(Admins)
+        named_place = self._named_key(access, name)
+        if named_place == key:
+            return False
+        known_fingerprints = {registered_keys(self.journal, access.cluster_id).get(name, "")}
+        if named_place:
+            with suppress(Denied, UsageError):  # a key that was lost says nothing
+                known_fingerprints.add(admins.key_fingerprint(named_place))
+        known_fingerprints.discard("")
+        if not known_fingerprints:
+            return False
+        return fingerprint(admins.signing_key(key).public_key) not in known_fingerprints
+
+    def _enrol(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        user = MfaInputs.of(step.inputs)
+        key = self.use(Admins).signing_key(user.key)
+        password = yield from self._user_password(step, earlier_results)
+        replaces_approval_key = bool(user.replaces and self._user(step).quorum)
+
+        def enrol(session: CliSession, approval: Approval | None) -> None:
+            session.register_mfa(user.name, user.role, password, key, approval, change_quorum=replaces_approval_key)
+
+        yield from self.use(Admins).act(step, QuorumTopic.USER, enrol)
+        return enrolment(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
+
+    def _find_enrolment(self, step: Step, _: StepResults) -> StepResults | None:
+        """Return the user if it has MFA now. Which key it has is not shown, so a replacement is repeated."""
+        user = self._user(step)
+        if user.mfa == ENABLED and not MfaInputs.of(step.inputs).replaces:
+            return {"user": user.name}
+        return None
+
+    def _renew_registration(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        user = MfaInputs.of(step.inputs)
+        if self._user(step).quorum == ENABLED and not user.replaces:
+            return {}
+        key = self.use(Admins).signing_key(user.key)
+        password = yield from self._user_password(step, earlier_results)
+        yield from self.use(Admins).act(
+            step, None, lambda session, _: session.register_approver(key), user.role, password=password
+        )
+        return registration(AdminAccess.of(step.inputs).cluster_id, user.name, key.public_key)
+
+    def _user_password(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
+        """Return the password that the step's user has by now."""
+        user = MfaInputs.of(step.inputs)
+        if user.after_setting:
+            return (yield from self.use(PasswordChanges).new_password(step, earlier_results))
+        return self.connection.asked(Prompt(PromptKind.PASSWORD, user.name), AdminAccess.of(step.inputs).cluster_id)
+
+    def _enrolment_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        yield from self.use(Admins).secrets(step, operation)
+        yield from self._user_secrets(step, operation)
+
+    def _user_secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
+        """Yield the passphrase of the user's key, and the user's password."""
+        user = MfaInputs.of(step.inputs)
+        cluster_id = AdminAccess.of(step.inputs).cluster_id
+        yield self.use(Admins).key_secret(user.key)
+        if user.after_setting:
+            yield from self.use(Passwords).new_secrets(user.sink, user.name, cluster_id)
+        else:
+            prompt = Prompt(PromptKind.PASSWORD, user.name)
+            yield StepSecret(read=partial(self.connection.asked, prompt, cluster_id), is_new=True)
+
+    def _user(self, step: Step) -> HsmUser:
+        access = AdminAccess.of(step.inputs)
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            return find(console.users(), MfaInputs.of(step.inputs).name)
+
+
+def losses(user: HsmUser, *, had_mfa: bool, was_approver: bool) -> dict[str, str]:
+    """Return what a user had before a change and lacks now, as results of the change."""
+    results = {}
+    if had_mfa and user.mfa != ENABLED:
+        results["mfa"] = user.mfa or "off"
+    if was_approver and user.quorum != ENABLED:
+        results["registration"] = user.quorum or "ended"
+    return results
+
+
+def restoring_command(results: Mapping[str, str]) -> Command | None:
+    """Return the next step after a change with these `losses`; None if it has none."""
+    name = results.get("user", "")
+    if results.get("mfa") == INCONSISTENT:
+        return Trouble.MFA.repair(name)
+    if "mfa" in results:
+        return enrolment_command(name)
+    if "registration" in results:
+        return registration_command(name)
+    return None
+
+
+def enrolment_command(name: str) -> Command:
+    """Return the command that gives a user MFA."""
+    return Command("user mfa enrol", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
+
+
+def _renewal_step(access: AdminAccess, user: MfaInputs) -> Step:
+    """Return the step in which the user logs in and registers the key again."""
+    own_access = AdminAccess(cluster_id=access.cluster_id, host=access.host, admin=user.name, admin_key=user.key)
+    says = f"register {user.name} as an approver again, with {user.key}"
+    return own_access.step(AccessAction.RENEW_REGISTRATION, says, Effect.CHANGE, user)

@@ -1,0 +1,200 @@
+"""Logs an admin in through a client host, with password and MFA key, and collects approvals in that session."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster_section import section_if_needed
+from hsmctl.base.errors import Conflict, Denied, MfaRequired, UsageError
+from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.base.settings.hints import FILE
+from hsmctl.change.rules.new_settings import NewSettings
+from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.plan import Precondition, Step
+from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.cluster.approvals import ApprovalRequest, Approvals, fingerprint, registered_keys
+from hsmctl.connection import Service, is_stored
+from hsmctl.host.approval import AdminAccess, Approval, SigningKey
+from hsmctl.host.rules.quorum import QuorumTopic, approvers
+from hsmctl.host.rules.user import HsmUser, Role, check_may_log_in, find
+from hsmctl.password.passwords import Passwords
+from hsmctl.token.login import Login
+from hsmctl.token.rules.pkcs11_uri import SCHEME
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+    from hsmctl.host.io.cli_session import CliSession
+
+Act = Callable[["CliSession", Approval | None], None]
+
+
+class Admins(Service):
+    """Logs admins in for the steps of plans."""
+
+    def act(
+        self,
+        step: Step,
+        service: QuorumTopic | None,
+        act: Act,
+        role: Role = Role.ADMIN,
+        *,
+        password: Secret | None = None,
+    ) -> Generator[str, None, None]:
+        """Run `act` as the step's admin; yields progress messages. Without a service no approval is needed.
+
+        With `password` the admin logs in with that instead of its stored one.
+
+        Raises:
+            Denied: the login is refused, or approvals are needed and no bundle file is given.
+            Unreachable: no answer or no approval in time. An interrupted change may have happened.
+        """
+        access = AdminAccess.of(step.inputs)
+        login = Login(access.admin, password or self.password(access))
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            yield f"logging in as {login.user} on {console.host}"
+            with self._session(console, access, login, role) as session:
+                approval = None
+                if service is not None:
+                    request = ApprovalRequest(
+                        cluster_id=access.cluster_id,
+                        service=service,
+                        says=step.says,
+                        asked_by=access.admin,
+                        path=access.bundle,
+                    )
+                    # If HSMs disagree about the number, those that need an approval refuse.
+                    quorum_values, _ = console.quorum()
+                    approvals_needed = quorum_values.get(service) or 0
+                    approver_names = approvers(console.users()) if approvals_needed else ()
+                    approval = yield from self.use(Approvals).collect(
+                        session, request, approvals_needed, approver_names
+                    )
+                act(session, approval)
+
+    @contextmanager
+    def logged_in(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[tuple[CliConsole, CliSession]]:
+        """Open a session of the admin for reading; raise Denied if the login is refused."""
+        login = Login(access.admin, self.password(access))
+        with (
+            self.connection.console.open(access.cluster_id, access.host) as console,
+            self._session(console, access, login, role) as session,
+        ):
+            yield console, session
+
+    def secrets(self, step: Step, _: Operation, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
+        """Return what the step's admin may have to type to log in."""
+        return self.login_secrets(AdminAccess.of(step.inputs), role)
+
+    def login_secrets(self, access: AdminAccess, role: Role = Role.ADMIN) -> Iterator[StepSecret]:
+        """Yield the passphrase of the admin's MFA key, and the password unless it is stored."""
+
+        def log_in() -> None:
+            with self.logged_in(access, role):
+                pass
+
+        if access.admin_key:
+            yield StepSecret(read=partial(self._read_mfa_key, access))
+        source = self.connection.context_of(access.cluster_id).password_source(access.admin)
+        if not access.admin_sink and not is_stored(source):
+            yield StepSecret(read=partial(self.password, access), test=log_in)
+
+    def key_secret(self, place: str) -> StepSecret:
+        """Return the passphrase or PIN of a key for MFA or approvals."""
+        return StepSecret(read=partial(self.signing_key, place))
+
+    def signing_key(self, place: str) -> SigningKey:
+        """Open a key for MFA or approvals; its passphrase is asked for if it has one."""
+        from hsmctl.key.signing_keys import SigningKeyOpener  # loads cryptography
+
+        prompt = Prompt(PromptKind.PASSPHRASE, place)
+        return self.use(SigningKeyOpener).open(place, lambda: self.connection.asked(prompt, None))
+
+    def password(self, access: AdminAccess) -> Secret:
+        """Return the password that the admin logs in with."""
+        if access.admin_sink:
+            return self.use(Passwords).saved(access.admin_sink, access.admin, access.cluster_id)
+        return self.connection.asked(Prompt(PromptKind.PASSWORD, access.admin), access.cluster_id)
+
+    def read_credentials(self, access: AdminAccess) -> None:
+        """Read or ask for what the admin logs in with; a change that lacks it must not save a new password first."""
+        self.password(access)
+        if access.admin_key:
+            self._read_mfa_key(access)
+
+    def login_obstacles(
+        self, access: AdminAccess, users: Sequence[HsmUser], role: Role = Role.ADMIN
+    ) -> tuple[Precondition, ...]:
+        """Return what would make the login fail, as far as that is known without a password; empty if nothing would."""
+        name = access.admin.lower()
+        obstacle = Precondition(what=f"{name} can log in", problem=f"{name} cannot log in", holds=False)
+        try:
+            user = find(users, name)
+            check_may_log_in(user, role)
+        except (Conflict, Denied) as error:
+            fix = error.hint
+            other_admins = [other.name for other in users if other.role == Role.ADMIN and other.healthy]
+            if other_admins:
+                fix += f", or any other change, with --admin {other_admins[0]}"
+            return (replace(obstacle, why=f"{error.what}: {error.why}", fix=fix),)
+        if not user.mfa:
+            return ()
+        if not access.admin_key:
+            return (replace(obstacle, why="it uses MFA, and no key is given", fix=self._key_advice(access)),)
+        try:
+            key_fingerprint = self.key_fingerprint(access.admin_key)
+        except (Denied, UsageError) as error:
+            return (replace(obstacle, why=str(error), fix=error.hint),)
+        registered = registered_keys(self.journal, access.cluster_id).get(name)
+        if key_fingerprint and registered and key_fingerprint != registered:
+            why = f"{access.admin_key} is not the key that was last registered from this machine"
+            return (replace(obstacle, holds=True, unknown=True, why=why),)  # another machine may have replaced it
+        return ()
+
+    def key_fingerprint(self, place: str) -> str:
+        """Return the fingerprint of a key without a prompt; empty if reading it needs a passphrase or a PIN.
+
+        Raises:
+            UsageError: the file is missing, or its key is not RSA-2048.
+            Denied: other users can read the file, or it holds no private key.
+        """
+        from hsmctl.key.io.signing_key_file import public_key_if_unencrypted  # loads cryptography
+
+        if place.startswith(SCHEME):
+            return ""
+        public_key = public_key_if_unencrypted(place)
+        if public_key is None:
+            return ""
+        return fingerprint(public_key)
+
+    def key_setting(self, cluster: Cluster, name: str, place: str) -> NewSettings:
+        """Return the setting that says where a user's key for MFA and approvals is."""
+        section = section_if_needed(self.context, cluster, self.account)
+        return NewSettings(about=f"the place of {name}'s key", values={f"admin_keys.{name}": place}, section=section)
+
+    def _key_advice(self, access: AdminAccess) -> str:
+        setting = self.key_setting(self.account.cluster(access.cluster_id), access.admin.lower(), FILE)
+        return "add --admin-key FILE, or say once where it is: " + setting.command
+
+    def _read_mfa_key(self, access: AdminAccess) -> None:
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            self._mfa_key(access, console)
+
+    def _mfa_key(self, access: AdminAccess, console: CliConsole) -> SigningKey | None:
+        """Open the admin's key if the login needs it. An approver without MFA has a key too, but logs in without it."""
+        if access.admin_key and find(console.users(), access.admin).mfa:
+            return self.signing_key(access.admin_key)
+        return None
+
+    @contextmanager
+    def _session(self, console: CliConsole, access: AdminAccess, login: Login, role: Role) -> Iterator[CliSession]:
+        """Log in, and say how to name the key if MFA is required."""
+        try:
+            with console.login(login, role, self._mfa_key(access, console)) as session:
+                yield session
+        except MfaRequired as error:
+            raise Denied(error.what, error.why, self._key_advice(access)) from error

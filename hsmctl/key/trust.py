@@ -1,0 +1,136 @@
+"""Marks a wrapping key of a cluster as trusted, or takes the mark away. Only an admin can (user guide, trusted keys).
+
+The crypto user finds the key and checks the result. The admin only names its key-reference, because AWS does not say
+which attributes of a key an admin can read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.errors import Conflict, Partial, after_change
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import printable
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.change_preconditions import admin_uses
+from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess
+from hsmctl.host.rules.quorum import approvals
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL
+from hsmctl.key.admins import Admins
+from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
+from hsmctl.key.cluster_keys import ClusterKeys, by_reference
+from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
+from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.key.share import KeyShare
+from hsmctl.token.rules.key import Key
+
+TRUSTED = "trusted"
+_SYNC_CHECK = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
+
+
+@dataclass(frozen=True, kw_only=True)
+class TrustInputs(Inputs):
+    """A key, and the value that its attribute `trusted` is to have."""
+
+    reference: str
+    value: str
+
+
+class KeyTrust(Service):
+    """Plans and runs `key set KEY trusted=…` for a cluster."""
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """Return how to run the step, which can be repeated."""
+        return {
+            KeyAction.TRUST_KEY: Runner(self._set, lambda _, __: None, uses=_uses, secrets=self.use(Admins).secrets)
+        }
+
+    def plan(
+        self, scope: ChangeScope, choose: ChooseKeys, access: AdminAccess, *, is_trusted: bool, seconds: float
+    ) -> Plan:
+        """Plan to set `trusted` of one key as the admin of `access`.
+
+        Raises:
+            Conflict: no key matches, or cloudhsm-cli cannot tell it from another.
+        """
+        changes = self.use(KeyChange)
+        replica, token, _keys, (key, *_) = changes.chosen(scope, choose, seconds)
+        (report,) = self.use(ClusterKeys).reports(replica, [key], seconds)
+        if report is None:
+            why = "cloudhsm-cli lists no key with its class, id and label, or several"
+            raise Conflict(f"cannot change {key.identity}", why, Command("key list", cluster=SAME_CLUSTER))
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            reaches_all = self.use(KeyShare).reaches_all(access.cluster_id, console.host, len(console.hsms()))
+            login_obstacles = self.use(Admins).login_obstacles(access, console.users())
+        inputs = TrustInputs(reference=report.reference, value=str(is_trusted).lower())
+        says = f"set trusted {inputs.value} of {key.identity.object_class} {key.identity}, as {access.admin}"
+        step = access.step(KeyAction.TRUST_KEY, says, Effect.CHANGE, inputs)
+        step = replace(step, inputs={**token.inputs, **step.inputs})
+        preconditions = (reaches_all, *_key_obstacles(key, report, is_trusted=is_trusted), *login_obstacles)
+        warnings = tuple(_warnings(key, is_trusted=is_trusted))
+        return changes.make_plan(f"change {key.identity}", scope, replica, (step,), preconditions, warnings)
+
+    def _set(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Set the attribute, and read it back as the crypto user.
+
+        Raises:
+            Partial: an HSM still has the other value.
+        """
+        inputs = TrustInputs.of(step.inputs)
+        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        yield from self.use(Admins).act(
+            step, None, lambda session, _: session.set_attribute(inputs.reference, TRUSTED, inputs.value)
+        )
+        with (
+            after_change(f"{inputs.reference} was changed"),
+            self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session),
+        ):
+            report = by_reference(session, inputs.reference)
+        if str(report.attributes.get(TRUSTED)).lower() != inputs.value or TRUSTED in report.differing:
+            raise Partial(f"trusted of {printable(report.label)}", "the new value is not on every HSM", _SYNC_CHECK)
+        return {}
+
+
+def _uses(step: Step, results: StepResults) -> Uses:
+    of_admin = admin_uses(step, results)
+    of_token = token_uses(step, results)
+    return replace(
+        of_admin,
+        clients=(*of_admin.clients, *of_token.clients),
+        tokens=(*of_admin.tokens, *of_token.tokens),
+        settings=of_token.settings,
+    )
+
+
+def _key_obstacles(key: Key, report: ReportedKey, *, is_trusted: bool) -> Iterator[Precondition]:
+    """Yield what is wrong with the key, or in doubt."""
+    obstacle = Precondition(
+        what=f"an admin can change {key.identity}", problem=f"cannot change {key.identity}", holds=False
+    )
+    if report.coverage != FULL:
+        yield replace(obstacle, why=f"its coverage is {report.coverage}", fix=_SYNC_CHECK)
+    if is_trusted and not key.attributes & {"wrap", "unwrap"}:
+        generate = Command(
+            "key generate", "AES", cluster=SAME_CLUSTER, options={"--for": "kek", "--label": Blank("NEW")}
+        )
+        fix = "name a wrapping key, or create one: " + generate
+        yield replace(obstacle, why="it can neither wrap nor unwrap, so trusting it has no effect", fix=fix)
+    if approvals(report.manage_quorum or 0):
+        why = "changing it needs the approval of crypto users, which an admin cannot request"
+        yield replace(obstacle, holds=True, unknown=True, why=why)
+
+
+def _warnings(key: Key, *, is_trusted: bool) -> Iterator[str]:
+    if not is_trusted:
+        yield "after this change, it can no longer wrap keys that have wrap_with_trusted=true"
+    elif "extractable" in key.attributes:
+        yield f"{key.identity} is extractable, so a copy of it can unwrap every key that it wraps (KY-04)"
