@@ -19,6 +19,13 @@ _FAULTS = {
     r"fromisoformat": "a timestamp is not a string",
 }
 """What Python says about values of the wrong type, in the words of JSON."""
+MOST_OBJECTS = 1_000_000
+"""The objects and lists of a JSON document. Each needs up to 60 times its bytes in memory, so its size is no limit."""
+MOST_VALUES = 4_000_000
+
+
+class TooManyValues(ValueError):
+    """A JSON document is past `MOST_OBJECTS` or `MOST_VALUES`."""
 
 
 def toml_document(text: str, name: str, number: Callable[[str], object] = float) -> dict[str, Any]:
@@ -47,12 +54,16 @@ def json_document(text: str | bytes) -> Any:  # noqa: ANN401 - anything JSON may
     """Parse JSON.
 
     Raises:
-        ValueError: the text is not JSON, or nested too deeply.
+        ValueError: the text is not JSON, or nested too deeply, or has too many values.
     """
     import json
 
     if not text.strip():
         raise ValueError("the file is empty")
+    if _count(text, "{") + _count(text, "[") > MOST_OBJECTS:
+        raise TooManyValues(f"it has more than {MOST_OBJECTS:,} objects and lists")
+    if _count(text, ",") > MOST_VALUES:
+        raise TooManyValues(f"it has more than {MOST_VALUES:,} values")
     try:
         return json.loads(text)
     except RecursionError:
@@ -60,6 +71,13 @@ def json_document(text: str | bytes) -> Any:  # noqa: ANN401 - anything JSON may
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         raise ValueError(f"line {line} is not UTF-8: byte 0x{error.object[error.start]:02x}") from None
+
+
+def _count(text: str | bytes, sign: str) -> int:
+    """Count a sign without parsing, so also within strings."""
+    if isinstance(text, bytes):
+        return text.count(sign.encode())
+    return text.count(sign)
 
 
 def reading_fault(error: Exception) -> str:

@@ -12,7 +12,7 @@ import click
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.documents import json_document
+from hsmctl.base.documents import TooManyValues, json_document
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.settings.hints import INSTANCE, set_client
@@ -167,6 +167,8 @@ def read_json(file: Path) -> object:
             error.strerror or str(error),
             Command("net collect", cluster=SAME_CLUSTER, options={"-o": Blank("FILE")}),
         ) from error
+    except TooManyValues as error:
+        raise UsageError(str(file), str(error), "check that it is the right file") from error
     except ValueError as error:
         why = f"not a snapshot: the file is not JSON: {error}"
         raise UsageError(

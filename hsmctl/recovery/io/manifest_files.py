@@ -9,7 +9,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-from hsmctl.base.documents import json_document, reading_fault
+from hsmctl.base.documents import TooManyValues, json_document, reading_fault
 from hsmctl.base.errors import Conflict, UsageError, explained
 from hsmctl.base.json_encoding import indented
 from hsmctl.base.output_files import check_outputs, write_output
@@ -109,6 +109,8 @@ def read_manifest(file: Path, digest: str) -> Manifest:
 def _damage(data: bytes) -> str:
     try:
         json_document(data)
+    except TooManyValues as error:
+        return f"; {error}"
     except ValueError as error:
         return f"; it is not JSON: {error}"
     return ""
