@@ -184,7 +184,7 @@ class ClientSetups(Service):
 
     def ownership(self) -> Ownership:
         """Return which cluster has or had an address."""
-        return ownership(self.account.described(), self.connection.operations.all())
+        return ownership(self.account.described(), self.journal.summary().addresses)
 
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "", wheels: str = "") -> Plan:
         """Plan to fix every finding of a check that hsmctl can fix, and to install what key operations lack.

@@ -111,7 +111,7 @@ def _clients(session: Session) -> Names:
 
 
 def _operations(session: Session) -> Names:
-    found = session.connection.operations.all()
+    found = session.connection.operations.current()
     return ((each.operation_id, each.plan.title) for each in found if each.state is OperationState.OPEN)
 
 

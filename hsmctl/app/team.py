@@ -11,7 +11,7 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings.hints import STATE_URL, config_set
 from hsmctl.base.text_format import counted, instant
 from hsmctl.connection import Service
-from hsmctl.state.io.journal_file import DAMAGE_ACCEPTED
+from hsmctl.state.io.journal_lines import DAMAGE_ACCEPTED
 from hsmctl.state.local_state import LocalState
 from hsmctl.state.rules.chain import ACCEPTED, MachineChain
 from hsmctl.state.rules.check_file import CHECKS
@@ -105,13 +105,13 @@ class Team(Service):
         """Read the whole journal and check its hashes."""
         if isinstance(self.connection.state, LocalState):
             return _verify_file(self.connection.state)
-        chain = self.connection.state.log.verify()
+        chain, records = self.connection.state.log.verify()
         return JournalVerdict(
             journal=self.connection.state.bucket.url,
-            records=len(chain.records),
+            records=len(records),
             machines=tuple(chain.machines.values()),
             problems=tuple(chain.problems[number] for number in sorted(chain.problems)),
-            accepted=_accepted(chain.records),
+            accepted=_accepted(records),
         )
 
     def accept(self, reason: str) -> JournalVerdict:
@@ -149,14 +149,15 @@ class Team(Service):
 
 def _verify_file(state: LocalState) -> JournalVerdict:
     journal = state.journal
+    journal.discard_summary()
     problems = {line: f"a line before line {line} was changed or deleted" for line in journal.broken()}
     problems |= {line: f"line {line} cannot be read" for line in journal.unreadable()}
     return JournalVerdict(
         journal=str(journal.path),
-        records=sum(1 for _ in journal.records()),
+        records=journal.summary().record_count,
         machines=(),
         problems=tuple(problems[line] for line in sorted(problems)),
-        accepted=_accepted(journal.records()),
+        accepted=_accepted(journal.records(kinds=[DAMAGE_ACCEPTED])),
     )
 
 

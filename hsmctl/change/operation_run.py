@@ -21,7 +21,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
-from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState, operations
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.precondition import WAITS_FOR
 from hsmctl.change.rules.step_secret import StepSecret
@@ -284,7 +284,7 @@ class OperationRun:
 
     def _close_if_unchanged(self) -> None:
         """Close an operation that failed before it changed anything, because there is nothing to resume."""
-        operations_by_id = {operation.operation_id: operation for operation in operations(self.journal.records())}
+        operations_by_id = {operation.operation_id: operation for operation in self.journal.summary().operations}
         if not operations_by_id[self.operation.operation_id].changed:
             self._record("operation-refused")
 

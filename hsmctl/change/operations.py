@@ -98,8 +98,12 @@ class Operations:
         return self.find(operation_id)
 
     def all(self) -> tuple[Operation, ...]:
-        """All operations in the journal, oldest first."""
+        """All operations in the journal, oldest first; this reads the whole history."""
         return operations(self.journal.records())
+
+    def current(self) -> tuple[Operation, ...]:
+        """The open operations and the closed ones that still matter, oldest first; see `rules/summary.py`."""
+        return self.journal.summary().operations
 
     def find(self, operation_id: str) -> Operation:
         """The operation with this id, or with the only id that starts or ends with this text.
@@ -107,6 +111,9 @@ class Operations:
         Raises:
             Conflict: no operation matches, or several.
         """
+        for operation in self.current():
+            if operation.operation_id == operation_id:
+                return operation
         operations_by_id = {operation.operation_id: operation for operation in self.all()}
         matching_ids = [
             name for name in operations_by_id if name.startswith(operation_id) or name.endswith(operation_id)
@@ -145,7 +152,7 @@ class Operations:
         """The open operations on the plan's target."""
         return tuple(
             operation
-            for operation in self.all()
+            for operation in self.current()
             if operation.state is OperationState.OPEN
             and (operation.target, operation.plan.account) == (plan.target, plan.account)
         )

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Protocol
 
 from hsmctl.base.errors import HsmctlError
+from hsmctl.change.rules.summary import Summary
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,8 +42,16 @@ class Journal(Protocol):
         """Write one record durably."""
         ...
 
-    def records(self) -> Iterator[Mapping[str, object]]:
-        """All readable records, oldest first."""
+    def summary(self) -> Summary:
+        """What the records say about the present; it costs the same however many there are."""
+        ...
+
+    def records(self, since: datetime | None = None, kinds: Collection[str] = ()) -> Iterator[Mapping[str, object]]:
+        """The readable records, oldest first. Without arguments it costs the whole history, so prefer `summary`.
+
+        With `since`, older records may be left out, unless their operation has a later one. With `kinds`, only the
+        records of these kinds are given.
+        """
         ...
 
     def damaged(self) -> tuple[int, ...]:

@@ -109,7 +109,7 @@ class Backups(Service):
 
     def drills(self) -> tuple[PastDrill, ...]:
         """Return the drills of all clusters that passed or failed, newest first."""
-        return past_drills(self.journal.records())
+        return past_drills(self.journal.summary().records)
 
     def usable(self, cluster_id: str | None = None) -> tuple[Backup, ...]:
         """Return the backups of a cluster or of the region, except those that failed a drill."""

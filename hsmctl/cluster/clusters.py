@@ -256,7 +256,7 @@ class Clusters(Service):
         clients = self.connection.clients
         hosts = self.connection.host_names(cluster, clients.names())
         states = dict(each(hosts, clients.look, clock=self.clock))
-        owners = ownership(self.account.described(), self.connection.operations.all())
+        owners = ownership(self.account.described(), self.journal.summary().addresses)
         for host in hosts:
             state = states[host]
             if isinstance(state, Failed) or not owners.serves_only_others(state.value, cluster.cluster_id):

@@ -135,7 +135,7 @@ class Hsms(Service):
 
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
         """Return by zone the addresses from before the cluster was parked, which new HSMs ask for."""
-        return old_addresses(cluster, self.connection.operations.all())
+        return old_addresses(cluster, self.connection.operations.current())
 
     def plan_replace(self, cluster: Cluster, name: str, waivers: Waivers, *, keep_ip: bool) -> Plan:
         """Replace an HSM: add a new one, compare the key counts, delete the old one.
@@ -460,7 +460,7 @@ class Hsms(Service):
         clients = self.connection.clients
         deadline = self.clock.monotonic() + _CLIENT_SECONDS
         advice_by_host = {}
-        owners = ownership(self.account.described(), self.connection.operations.all())
+        owners = ownership(self.account.described(), self.journal.summary().addresses)
         hosts = self.connection.host_names(cluster, clients.names())
         for host, state in in_parallel(hosts, clients.look, clock=self.clock, deadline=deadline):
             if isinstance(state, Failed):

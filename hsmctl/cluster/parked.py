@@ -28,7 +28,7 @@ class ParkedClusters(Service):
             return None
         size = intended_size(self.connection.context_of(cluster))
         try:
-            operations = self.connection.operations.all() if size.min_hsms is None else ()
+            operations = self.connection.operations.current() if size.min_hsms is None else ()
             backups = self.plane.backups(cluster.cluster_id)
         except HsmctlError as error:
             _logger.warning("cannot tell whether %s is parked: %s", cluster.cluster_id, error)

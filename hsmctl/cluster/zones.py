@@ -33,7 +33,7 @@ class HsmZones(Service):
     def doubts(self, cluster: Cluster) -> ZoneDoubts:
         """Return the zones of an existing or planned cluster that will probably get no HSM."""
         return zone_doubts(
-            cluster, self.unlisted_zones(cluster.subnets), self.connection.operations.all(), self.clock.now()
+            cluster, self.unlisted_zones(cluster.subnets), self.connection.operations.current(), self.clock.now()
         )
 
     def check_refusal(self, error: HsmctlError, before: Cluster, zone: str) -> None:

@@ -205,7 +205,8 @@ class IntegrationInspection:
         journal = self.connection.journal
         fields = journal_fields(self.one)
         same = {"kind": MASTER_KEY_SEEN, **{name: fields[name] for name in ("integration", "cluster_id", "user")}}
-        noted = (record for record in journal.records() if all(record.get(name) == same[name] for name in same))
+        records = journal.records(kinds=[MASTER_KEY_SEEN])
+        noted = (record for record in records if all(record.get(name) == same[name] for name in same))
         seen = {str(record.get("label")): datetime.fromisoformat(str(record["at"])) for record in noted}
         for label in {text(key.label) for key in keys} - seen.keys():
             journal.append(MASTER_KEY_SEEN, {**fields, "label": label})

@@ -14,7 +14,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Service
 from hsmctl.key.rules.all_keys import AllKeys
-from hsmctl.key.rules.key_age import KeyOrigins, check_origins, journal_origins
+from hsmctl.key.rules.key_age import ORIGIN_RECORDS, KeyOrigins, check_origins, journal_origins
 from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, judge
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.lint_waivers import apply_waivers, key_name
@@ -67,6 +67,7 @@ class KeyLinter(Service):
         """Return the keys' ages from this machine's records; the journal's are more precise than those of checks."""
         try:
             first_sightings = check_origins(self.connection.history.sighted(replica.cluster_id or replica.name))
-            return {**first_sightings, **journal_origins(self.journal.records(), replica.cluster_id, replica_names)}
+            records = self.journal.records(kinds=ORIGIN_RECORDS)
+            return {**first_sightings, **journal_origins(records, replica.cluster_id, replica_names)}
         except HsmctlError as error:
             return Doubt(f"cannot read this machine's records: {error}", error.hint)

@@ -12,12 +12,10 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationState
+from hsmctl.change.rules.summary import PASSWORD_ACTIONS
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import ADMIN_NAME
 from hsmctl.password.rules.stored_password import LastChange
-
-_SETTING_ACTIONS = ("create-user", "change-password", "remove-mfa")
-"""The steps that set a password, as the journal names them."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,10 +55,10 @@ class ReplacedPasswords(Service):
 
     def last_change(self, cluster_id: str, user: str) -> LastChange | None:
         """Return the last time that hsmctl set this user's password; None if the journal has no such step."""
-        for operation in reversed(self.connection.operations.all()):
+        for operation in reversed(self.connection.operations.current()):
             for record in operation.steps:
                 inputs = record.step.inputs
-                sets_password = record.changed and record.step.action in _SETTING_ACTIONS and "current" not in inputs
+                sets_password = record.changed and record.step.action in PASSWORD_ACTIONS and "current" not in inputs
                 if not sets_password or operation.target != cluster_id or inputs.get("name") != user:
                     continue
                 is_rotation = "rotate" in inputs

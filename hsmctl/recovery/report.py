@@ -13,7 +13,7 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.parked import ParkedClusters
-from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure, without_failed
+from hsmctl.cluster.rules.past_drills import RECORD, PastDrill, unresolved_failure, without_failed
 from hsmctl.connection import Service
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.manifests import Manifests
@@ -76,7 +76,7 @@ class RecoveryReports(Service):
 
     def _drills(self, cluster_id: str) -> list[DrillResult]:
         """Return the cluster's drills, newest first."""
-        every = drill_results(self.journal.records()).values()
+        every = drill_results(self.journal.records(kinds=[RECORD])).values()
         return sorted((each for each in every if each.cluster_id == cluster_id), key=lambda each: each.at)[::-1]
 
     def _home(
@@ -90,7 +90,7 @@ class RecoveryReports(Service):
     ) -> Iterator[RecoveryFinding]:
         name = cluster.cluster_id
         now = self.clock.now()
-        operations = self.connection.operations.all()
+        operations = self.connection.operations.current()
         left = [each for each in leftovers(self.plane.clusters(), backups, operations) if each.source == name]
         running = [each.operation_id for each in operations if self.connection.operations.holder(each)]
         yield from proof.of_leftovers(left, running)

@@ -2,19 +2,25 @@
 
 An entry is written only if its number is still free. So all machines see the same order whatever their clocks say, and
 a writer has read every entry before its own.
+
+A machine without a copy begins with the bucket's summary. Its copy then lacks the older entries until a command asks
+for their records.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from datetime import timedelta
-from hashlib import sha256
+import itertools
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from datetime import datetime, timedelta
 from threading import RLock
-from typing import Any
 
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
+from hsmctl.change.rules.summary import Record, Summary
 from hsmctl.state.bucket_access import BucketAccess, BucketFailed
+from hsmctl.state.entry_copy import EntryCopy
 from hsmctl.state.io.s3_bucket import BucketObject
 from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.rules.chain import (
@@ -22,14 +28,19 @@ from hsmctl.state.rules.chain import (
     Chain,
     MachineChain,
     SharedEntry,
+    are_linked,
     entry_key,
     entry_number,
+    missing_text,
     parse_entry,
     stamped,
 )
+from hsmctl.state.shared_summary import SharedSummary
 
 _TRIES = 50
-_EVERY_ENTRY = f"{ENTRIES}*"
+_OLDER_AT_ONCE = 200
+_STORED_EVERY = 5000
+"""A command that runs out of time on a long journal leaves its progress to the next, after this many entries."""
 
 
 class EntryLog:
@@ -38,15 +49,40 @@ class EntryLog:
     def __init__(self, bucket: BucketAccess, copy: StateCopy) -> None:
         self._bucket = bucket
         self._copy = copy
+        self._entries = EntryCopy(copy)
+        self._summary = SharedSummary(bucket, copy)
         self._lock = RLock()
         self._loaded: Chain | None = None
         self._last_version = ""
-        self._pulls_begun = self._pulls_done = 0
+        self._pulls_begun = 0
+        self._pulls_done = 0
+        self._running_changes = 0
+        self._has_sought_summary = False
 
-    def records(self) -> list[Mapping[str, Any]]:
-        """The records as last read, then the unsent ones."""
+    def summary(self) -> Summary:
+        """The summary of the records as last read, and of the unsent ones."""
         with self._lock:
-            return [*self._chain.records, *(record for entry in self.unsent() for record in stamped(entry))]
+            return self._chain.summarizer.summary_with(self._unsent_records())
+
+    def records(self, since: datetime | None = None, kinds: Collection[str] = ()) -> Iterator[Record]:
+        """The records that `Journal.records` describes, as last read, then the unsent ones.
+
+        Raises:
+            BucketFailed: the copy lacks older entries, and they cannot be read.
+        """
+        with self._lock:
+            first = self._chain.summarizer.first_position(since, kinds) if since or kinds else 1
+            sent_records: Iterable[Record] = ()
+            if first is not None:
+                self._read_older(first)
+                sent_records = self._entries.records(first, self._chain.last, kinds)
+            records = itertools.chain(sent_records, self._unsent_records())
+        return (record for record in records if not kinds or record["kind"] in kinds)
+
+    def summary_records(self) -> list[Record]:
+        """The records of the operations in the summary, then the unsent ones; the bucket is not asked."""
+        with self._lock:
+            return [*self._chain.summarizer.operation_records(), *self._unsent_records()]
 
     def documents(self) -> dict[str, str]:
         """The documents as last read, with the unsent changes."""
@@ -55,8 +91,12 @@ class EntryLog:
             return {name: text for name, text in (self._chain.documents | changes).items() if text is not None}
 
     def machines(self) -> tuple[MachineChain, ...]:
-        """The machines that have written entries."""
+        """The machines that have written entries; if the summary has left some out, all entries are read."""
         with self._lock:
+            if not self._chain.has_all_machines:
+                with self._bucket.optional("only the machines that wrote last are listed"):
+                    self._read_older(1)
+                    self._discard_summary()
             return tuple(self._chain.machines.values())
 
     def unsent(self) -> list[SharedEntry]:
@@ -83,6 +123,19 @@ class EntryLog:
                 self._pulls_done = self._pulls_begun
             if problems := self._chain.problems:
                 raise self._damaged(problems[min(problems)])
+            self._store_summary()
+
+    @contextmanager
+    def running_change(self) -> Iterator[None]:
+        """Store the summary when the context ends, instead of after each of the entries that are sent in it."""
+        with self._lock:
+            self._running_changes += 1
+        try:
+            yield
+        finally:
+            with self._lock, suppress(HsmctlError):  # the next command stores it
+                self._running_changes -= 1
+                self._store_summary()
 
     def queue(self, entries: Iterable[SharedEntry]) -> None:
         """Store entries on this machine until `flush` has sent them."""
@@ -101,34 +154,73 @@ class EntryLog:
         with self._lock:
             for _ in range(_TRIES):
                 if entry.entry_id in self._chain.ids or self._put(entry):
+                    self._store_summary()
                     return
                 self._read_new()
         raise Unreachable(f"shared state {self._bucket.url}", "too many machines are writing to it", "try again")
 
-    def verify(self) -> Chain:
-        """All entries, read again from the bucket; differences from this machine's copy are problems too."""
+    def verify(self) -> tuple[Chain, list[Record]]:
+        """Read all entries again from the bucket, and make the summaries again of them; returns their records too.
+
+        Differences from this machine's copy are problems of the returned chain.
+        """
         with self._lock:
-            copied = self._chain
-            found = _chain_of(self._read_all())
-            found.problems = copied.lost_in(found) | found.problems
-            return found
+            objects = self._read_all()
+            bodies = {entry_number(key): stored.body for key, stored in objects.items()}
+            verified = Chain()
+            verified.extend(bodies)
+            verified.problems = self._entries.lost_in(bodies) | verified.problems
+            self._entries.complete(objects)
+            self._discard_summary()
+            self._summary.store(verified)
+            self._summary.share(verified, is_verified=True)
+            entries = filter(None, map(parse_entry, bodies.values()))
+            return verified, [record for entry in entries for record in stamped(entry)]
 
     def replace_copy(self) -> dict[str, str]:
         """Make the copy equal to the bucket; returns the documents that only the old copy had."""
         with self._lock:
             before = self._chain.documents
-            self._copy.keep(self._read_all(), instead_of=_EVERY_ENTRY)
-            self._loaded = None
+            self._entries.replace(self._read_all())
+            self._discard_summary()
             now = self._chain.documents
-            return {name: text for name, text in before.items() if text is not None and now.get(name) is None}
+            return {name: text for name, text in before.items() if name not in now}
 
     @property
     def _chain(self) -> Chain:
         if self._loaded is None:
-            self._loaded = Chain({entry_number(key): body for key, body in self._copy.bodies(_EVERY_ENTRY).items()})
+            self._loaded = self._load()
             last = entry_key(self._loaded.last)
             self._last_version = self._copy.versions(last).get(last, "")
         return self._loaded
+
+    def _load(self) -> Chain:
+        """Continue this machine's summary with the later entries of its copy."""
+        stored_chain = self._summary.load()
+        chain = stored_chain or Chain()
+        first_copied = self._entries.first
+        lacks_older = stored_chain is None and first_copied > 1
+        stored_up_to = chain.last
+        for bodies in self._entries.pages(chain.last + 1):
+            chain.extend(bodies)
+            if chain.last - stored_up_to >= _STORED_EVERY and not lacks_older:
+                self._summary.store(chain)
+                stored_up_to = chain.last
+        if lacks_older:  # also if a later entry accepts all damage before it
+            chain.problems[1] = missing_text(1, first_copied - 1)
+        return chain
+
+    def _store_summary(self) -> None:
+        if not self._running_changes:
+            self._summary.store(self._chain)
+            self._summary.share(self._chain)
+
+    def _discard_summary(self) -> None:
+        self._summary.discard()
+        self._loaded = None
+
+    def _unsent_records(self) -> list[Record]:
+        return [record for entry in self.unsent() for record in stamped(entry)]
 
     def _follow_copy(self) -> None:
         """Take in what other processes of this machine have read or written; damage that was seen is not forgotten."""
@@ -137,15 +229,26 @@ class EntryLog:
 
     def _put(self, entry: SharedEntry) -> bool:
         key = entry_key(self._chain.last + 1)
-        body = self._chain.linked(entry).encoded()
+        body = replace(entry, previous=self._last_digest_of(entry.machine), after=self._chain.last_digest).encoded()
         version = self._bucket.put(key, body, None)
         if version:
             self._keep({key: BucketObject(body, version, timedelta())})
         return version is not None
 
+    def _last_digest_of(self, own_machine: str) -> str | None:
+        """The hash of this machine's newest entry, which its copy has even if the summary has left the machine out."""
+        chain = self._chain
+        if own_machine in chain.machines:
+            return chain.machines[own_machine].sha256
+        if chain.has_all_machines:
+            return None
+        return self._entries.last_digest_of(own_machine)
+
     def _read_new(self) -> None:
         if self._chain.problems:
             self._read_damaged()
+        elif not self._chain.last and not self._has_sought_summary:
+            self._begin_with_summary()
         last = self._chain.last
         listed = self._bucket.versions(ENTRIES, entry_key(max(0, last - 1)))
         if last and listed.get(entry_key(last)) != self._last_version:
@@ -153,19 +256,45 @@ class EntryLog:
         for batch in self._bucket.batches(sorted(key for key in listed if entry_number(key) > last)):
             self._keep(batch)
 
+    def _begin_with_summary(self) -> None:
+        downloaded = self._summary.download()
+        self._has_sought_summary = True
+        if downloaded:
+            chain, last_entry = downloaded
+            self._summary.store(chain)
+            self._entries.extend_back(chain.last, {entry_key(chain.last): last_entry})
+            self._loaded = chain
+            self._last_version = last_entry.version
+
+    def _read_older(self, first: int) -> None:
+        """Extend the copy back to this entry. If the hashes do not fit, the summary gives way to the whole journal."""
+        while (first_copied := self._entries.first) > first:
+            keys = [entry_key(number) for number in range(max(first, first_copied - _OLDER_AT_ONCE), first_copied + 1)]
+            objects = {key: stored for batch in self._bucket.batches(keys[:-1]) for key, stored in batch.items()}
+            bodies = {key: stored.body for key, stored in objects.items()} | self._copy.bodies(keys[-1])
+            if not are_linked([bodies.get(key, b"") for key in keys]):
+                self._discard_summary()
+                self._read_damaged()
+                return
+            self._entries.extend_back(entry_number(keys[0]), objects)
+
     def _read_damaged(self) -> None:
         """Read damaged and missing entries again: they may have been restored."""
-        sound = {0, *self._chain.digests} - self._chain.problems.keys()
-        listed = self._bucket.versions(ENTRIES, entry_key(min(self._chain.problems) - 1))
-        for batch in self._bucket.batches(sorted(key for key in listed if entry_number(key) not in sound)):
+        problems = self._chain.problems
+        first = min(problems, default=1)
+        intact = {0, *self._entries.numbers()} - problems.keys()
+        listed = self._bucket.versions(ENTRIES, entry_key(first - 1))
+        for batch in self._bucket.batches(sorted(key for key in listed if entry_number(key) not in intact)):
             self._copy.keep(batch)
+        if first == 1:
+            self._entries.extend_back(1, {})
         self._loaded = None
 
     def _check_last(self) -> None:
         """Refuse a bucket that has lost the newest entry of the copy. A restored object can have another version."""
         chain = self._chain
         found = self._bucket.get(entry_key(chain.last))
-        if found is None or sha256(found.body).hexdigest() != chain.digests[chain.last]:
+        if found is None or not chain.ends_with(found.body):
             self._loaded = None  # another process may replace the copy
             raise self._damaged(f"entry {chain.last} was {'changed' if found else 'deleted'}")
         self._last_version = found.version
@@ -182,7 +311,3 @@ class EntryLog:
 
     def _damaged(self, why: str) -> Conflict:
         return Conflict(f"the journal in {self._bucket.url} is damaged", why, Command("journal verify", cluster=None))
-
-
-def _chain_of(objects: Mapping[str, BucketObject]) -> Chain:
-    return Chain({entry_number(key): found.body for key, found in objects.items()})

@@ -9,6 +9,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.change.storage import Hold, Holds, HoldsUnread
 from hsmctl.state.bucket_access import BucketFailed
 from hsmctl.state.io.hold_files import hold_text, parse_hold
+from hsmctl.state.rules.chain import RELEASES
 from hsmctl.state.shared_journal import SharedJournal
 
 _HOLDS = "holds/"
@@ -97,7 +98,7 @@ def _shared(documents: Mapping[str, str], cluster_id: str) -> Hold | None:
 
 def _release(hold: Hold) -> str:
     """The name of the document that ends this hold and no other: a release can arrive after a colleague's new hold."""
-    return f"released/{hold.cluster_id}/{hold.set_at.isoformat()}"
+    return f"{RELEASES}{hold.cluster_id}/{hold.set_at.isoformat()}"
 
 
 def _receipt(hold: Hold) -> str:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
+from datetime import datetime
 from secrets import token_hex
 
 from hsmctl.base.clock import Clock
+from hsmctl.change.rules.summary import Summary
 from hsmctl.state.bucket_access import BucketAccess
 from hsmctl.state.entry_log import EntryLog
 from hsmctl.state.io.journal_file import new_record
@@ -14,6 +16,7 @@ from hsmctl.state.rules.chain import ACCEPTED, SharedEntry
 
 OUT_OF_DATE = "using this machine's copy of the shared state, which may be out of date"
 NOT_SENT = "stored on this machine only, until the shared state can be written"
+_OLDER_UNREAD = "older records are missing: this machine has only a summary of the shared journal"
 
 _RESULTS = frozenset(
     {
@@ -55,10 +58,17 @@ class SharedJournal:
         with self.bucket.optional(NOT_SENT):
             self.synchronize()
 
-    def records(self) -> Iterator[Mapping[str, object]]:
+    def summary(self) -> Summary:
+        """What the records of all machines say about the present; from the copy if the bucket fails."""
+        self.refresh()
+        return self.log.summary()
+
+    def records(self, since: datetime | None = None, kinds: Collection[str] = ()) -> Iterator[Mapping[str, object]]:
         """The records of all machines in the order in which they arrived; from the copy if the bucket fails."""
         self.refresh()
-        return iter(self.log.records())
+        with self.bucket.optional(_OLDER_UNREAD):
+            return self.log.records(since, kinds)
+        return (record for record in self.log.summary_records() if not kinds or record["kind"] in kinds)
 
     def damaged(self) -> tuple[int, ...]:
         """None: damage is a warning of `records`, and refuses every change."""

@@ -134,7 +134,7 @@ class SharedLocks:
     def hold(self, name: str) -> Iterator[None]:
         """Hold the lock while the context lasts; the journal then has all that earlier holders have sent."""
         held = HeldLease(name, self._new_lease(), self.bucket, self.clock)
-        with self.local.hold(name), held.renewed():
+        with self.journal.log.running_change(), self.local.hold(name), held.renewed():
             self._held[name] = held
             with self.bucket.unless_offline():
                 held.renew()

@@ -12,7 +12,7 @@ from threading import Lock
 
 from hsmctl.aws.session import Aws
 from hsmctl.base.settings import Context
-from hsmctl.change.rules.operation import OperationState, operations
+from hsmctl.change.rules.operation import OperationState
 from hsmctl.state.bucket_access import BucketAccess
 from hsmctl.state.entry_log import EntryLog
 from hsmctl.state.io.history_file import MEMORY
@@ -85,7 +85,7 @@ class SharedState:
 
     def _own_entries(self, context: ContextNames) -> list[SharedEntry]:
         """Their ids follow from their content, so two processes that join at once add them once."""
-        records = joining_records([*self._local.journal.records()], self.log.records(), context)
+        records = joining_records([*self._local.journal.records()], self.log.records, context)
         parts = [records[at : at + _RECORDS_IN_AN_ENTRY] for at in range(0, len(records), _RECORDS_IN_AN_ENTRY)]
         entries = [SharedEntry(entry_id=_short_hash(part), machine=self.machine, records=(*part,)) for part in parts]
         known = self.log.documents()
@@ -96,7 +96,7 @@ class SharedState:
     def _close_moved_operations(self, context: ContextNames) -> None:
         """Close joined operations in this machine's own journal, where they could otherwise be resumed again."""
         moved = {"reason": f"it continues in {self.bucket.url}", MOVED_TO: self.bucket.url}
-        for each in operations(self._local.journal.records()):
+        for each in self._local.journal.summary().operations:
             running = self._local.locks.holder(each.plan.target) not in (None, os.getpid())
             if each.state is OperationState.OPEN and context.has_operation(each) and not running:
                 self._local.journal.append("operation-abandoned", {"operation": each.operation_id, **moved})

@@ -24,7 +24,7 @@ def new_hsms(connection: Connection, hsm_ids: frozenset[str]) -> frozenset[str]:
 
 def _ids_in_journal(connection: Connection) -> Iterator[str]:
     since = connection.clock.now() - FIRST_METRICS
-    for operation in connection.operations.all():
+    for operation in connection.operations.current():
         if operation.started_at and operation.started_at >= since:
             for record in operation.steps:
                 if record.step.action == ClusterAction.CREATE_HSM:

@@ -155,7 +155,7 @@ class Timelines(Service):
         return answers
 
     def _journal_events(self, scope: _Scope) -> _SourceEvents:
-        return _SourceEvents([*of_journal(self.journal.records(), scope.cluster_id)])
+        return _SourceEvents([*of_journal(self.journal.records(scope.since), scope.cluster_id)])
 
     def _cloudhsm_events(self, scope: _Scope) -> _SourceEvents:
         recorded = self.use(AwsCloudTrail).of_service(scope.since, scope.until)

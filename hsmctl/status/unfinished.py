@@ -27,7 +27,7 @@ class UnfinishedWorkFinder(Service):
         """The open operations of all accounts that no process is running; by default those of the journal."""
         runner = self.connection.operations
         if operations is None:
-            operations = runner.all()
+            operations = runner.current()
         open_operations = [operation for operation in operations if operation.state is OperationState.OPEN]
         # Operations that create clusters share a lock. Its holder runs the one that has written last.
         last_by_target = {operation.plan.target: operation for operation in sorted(open_operations, key=_written_at)}
@@ -40,14 +40,14 @@ class UnfinishedWorkFinder(Service):
         if not idle_operations:
             return []
         # One that has ended between reading the journal and its lock was not interrupted.
-        current_by_id = {operation.operation_id: operation for operation in runner.all()}
+        current_by_id = {operation.operation_id: operation for operation in runner.current()}
         return [operation for operation in idle_operations if current_by_id.get(operation.operation_id) == operation]
 
     def read(self, seconds: float) -> tuple[UnfinishedWork, ...]:
         """All unfinished work; what cannot be read in time is an entry that says so."""
         deadline = self.clock.monotonic() + seconds
         try:
-            operations = self._in_time(self.connection.operations.all, "the journal", deadline)
+            operations = self._in_time(self.connection.operations.current, "the journal", deadline)
             interrupted = self._in_time(lambda: self.interrupted(operations), "the journal", deadline)
         except HsmctlError as error:
             return (of_unread_work("operations", error),)

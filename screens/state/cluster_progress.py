@@ -197,7 +197,7 @@ def read_progress(connection: Connection, cluster_id: str, started_here: Collect
 def _last_up(connection: Connection, cluster_id: str, started_here: Collection[str]) -> Operation | None:
     """Return the cluster's last `cluster up`; without an id, the last here that is open or was started here."""
     states = (OperationState.OPEN, OperationState.FINISHED)
-    ups = [up for up in reversed(connection.operations.all()) if up.plan.noun == NOUN and up.state in states]
+    ups = [up for up in reversed(connection.operations.current()) if up.plan.noun == NOUN and up.state in states]
     if cluster_id:
         return next((up for up in ups if up.target == cluster_id), None)
     ups = [up for up in ups if up.state is OperationState.OPEN or up.operation_id in started_here]

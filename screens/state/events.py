@@ -40,7 +40,7 @@ def read_events(connection: Connection, cluster_id: str, since: datetime, until:
     timeline = connection.use(Timelines).collect(cluster_id, since, until, seconds)
     try:
         local_events = [*_checks(connection.history.checks(cluster_id, since), cluster_id)]
-        records = list(connection.journal.records())
+        records = list(connection.journal.records(since))
         local_events += _new_keys(records, cluster_id)
     except HsmctlError as error:
         return replace(

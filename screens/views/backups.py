@@ -139,7 +139,7 @@ class BackupsScreen(ClusterBaseScreen):
         self.hsmctl_app.look(afresh=True)
 
     async def _ask(self) -> Sequence[Backup]:
-        drills = await call(lambda: past_drills(self.session.connection.journal.records()))
+        drills = await call(lambda: past_drills(self.session.connection.journal.summary().records))
         self._drills = [drill for drill in drills if drill.cluster_id == self.cluster.cluster_id]
         return await self.session.backups(self.cluster)
 

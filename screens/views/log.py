@@ -16,6 +16,7 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import DESCRIBE, FILTER, OPEN, OPERATION
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.journal_page import JournalPage, read_page
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines, heading
@@ -123,6 +124,7 @@ class LogScreen(BaseScreen):
 
     def __init__(self, session: ContextSession) -> None:
         self._failed = 0
+        self._page: JournalPage | None = None
         self.records: Table[Record] = Table(self._columns(), lambda record: record.number, id="log")
         self.own = OwnData(self, "the journal", self._ask, show=self._show_records, judge=self._verdict, empty=_NONE)
         super().__init__(session, self.records)
@@ -150,7 +152,9 @@ class LogScreen(BaseScreen):
             self.action_describe()
 
     async def _ask(self) -> Sequence[Record]:
-        return await call(lambda: _records(self.session.connection.journal.records())[::-1])
+        page = await call(lambda: read_page(self.session.connection.journal, self._page))
+        self._page = page
+        return await call(lambda: _records(page.records, page.left_out + 1)[::-1])
 
     def _show_records(self, records: Sequence[Record]) -> None:
         self._failed = sum(record.mark is Mark.BAD for record in records)
@@ -159,6 +163,8 @@ class LogScreen(BaseScreen):
 
     def _verdict(self, records: Sequence[Record], width: int) -> list[Spans]:
         says = counted(len(records), "record")
+        if self._page and self._page.left_out:
+            says = f"The last {len(records):,} of {self._page.summary.record_count:,} records"
         note = ":verify_journal checks their hashes"
         if self._failed:
             return verdict_lines(Mark.ATTENTION, "failures", f"{says}, {self._failed:,} about a failure", width, note)
@@ -208,11 +214,11 @@ class LogScreen(BaseScreen):
         )
 
 
-def _records(lines: Iterable[Mapping[str, Any]]) -> list[Record]:
+def _records(lines: Iterable[Mapping[str, Any]], first_number: int = 1) -> list[Record]:
     """Pair each record with the first record of its operation."""
     first_records: dict[str, Mapping[str, Any]] = {}
     records = []
-    for number, fields in enumerate(lines, 1):
+    for number, fields in enumerate(lines, first_number):
         operation = str(fields.get("operation") or "")
         if fields.get("kind") == "operation-started":
             first_records[operation] = fields

@@ -18,6 +18,7 @@ from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, FIX, RESUME
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.journal_page import JournalPage, read_page
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.state.step_counter import numbered_rows, step_count
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -293,6 +294,7 @@ class OperationScreen(BaseScreen):
     has_verdict = True
 
     def __init__(self, session: ContextSession) -> None:
+        self._page: JournalPage | None = None
         self._journaled: tuple[Operation, ...] = ()
         self._elsewhere: dict[str, str] = {}
         self._error: HsmctlError | None = None
@@ -387,9 +389,10 @@ class OperationScreen(BaseScreen):
         self.show()
 
     def _operations(self) -> tuple[tuple[Operation, ...], dict[str, str]]:
-        """Return all operations, and by id where those run that this process does not run."""
+        """Return the listed operations, and by id where those run that this process does not run."""
         service = self.session.connection.operations
-        operations = service.all()
+        self._page = read_page(self.session.connection.journal, self._page)
+        operations = self._page.operations()
         return operations, {
             operation.operation_id: service.running_by(operation)
             for operation in operations
@@ -516,6 +519,8 @@ class OperationScreen(BaseScreen):
         if entries and entries[0].error and entries[0].state != OperationState.ABANDONED:
             return verdict_lines(Mark.ATTENTION, entries[0].state, "The last operation did not succeed", width)
         says = "No operation is running" if entries else "Nothing was changed yet"
+        if self._page and self._page.left_out:
+            return verdict_lines(Mark.REPORTED, "idle", says, width, ":operation list --all has the older ones")
         return verdict_lines(Mark.REPORTED, "idle", says, width)
 
     def _detail(self, room: Size) -> list[Spans]:

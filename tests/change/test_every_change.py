@@ -79,7 +79,7 @@ OTHER_READERS = (
     "hsmctl/app/team.py",
     "hsmctl/state/shared_state.py",
     # They hand the records to a function that is tried here.
-    "screens/views/log.py",
+    "screens/state/journal_page.py",
     "screens/views/backups.py",
     "hsmctl/cluster/parked.py",
     # No scene comes to them. They read no inputs of steps.

@@ -44,6 +44,7 @@ from support.token.memory_tokens import FakeToken, FakeTokens
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context, ContextKind, Settings
+from hsmctl.change.rules.summary import Summary, summarize
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
@@ -140,11 +141,13 @@ class MemoryJournal:
     def damaged(self) -> tuple[int, ...]:
         return ()
 
-    def records(self) -> Iterator[Mapping[str, object]]:
+    def summary(self) -> Summary:
+        return summarize(self.records())
+
+    def records(self, since=None, kinds=()) -> Iterator[Mapping[str, object]]:
         """The records as JSON values with a time, as if they had been read from a file."""
-        return iter(
-            [{"at": NOW.isoformat(), **{name: plain(value) for name, value in each.items()}} for each in self.written]
-        )
+        wanted = [record for record in self.written if not kinds or record["kind"] in kinds]
+        return iter([{"at": NOW.isoformat(), **plain(record)} for record in wanted])
 
 
 class SilentNetwork:

@@ -81,7 +81,7 @@ class OperationShown:
 def list_operations(session: Session, only_cluster: str | None, *, whole: bool) -> int:
     """List open operations, newest first."""
     operations = session.connection.operations
-    listed = [operation for operation in _ours(session) if whole or operation.state is OperationState.OPEN]
+    listed = [operation for operation in _ours(session, whole=whole) if whole or operation.state is OperationState.OPEN]
     rows = tuple(
         _row(operation, operations.holder(operation), operations.running_elsewhere(operation))
         for operation in reversed(listed)
@@ -152,11 +152,12 @@ noun = Noun(
 )
 
 
-def _ours(session: Session) -> list[Operation]:
-    """Return the operations of the context's account, and those without an account."""
+def _ours(session: Session, *, whole: bool) -> list[Operation]:
+    """Return the operations of the context's account, and those without one; all closed ones only with `whole`."""
     account = session.connection.context.account_id
-    every = session.connection.operations.all()
-    return [each for each in every if account is None or each.plan.account in ("", account)]
+    operations = session.connection.operations
+    candidates = operations.all() if whole else operations.current()
+    return [operation for operation in candidates if account is None or operation.plan.account in ("", account)]
 
 
 def _row(operation: Operation, pid: int | None, elsewhere: str) -> OperationRow:

@@ -137,16 +137,21 @@ def operations(records: Iterable[Mapping[str, Any]]) -> tuple[Operation, ...]:
     """All operations in the journal's records, oldest first; unreadable plans are left out."""
     operations_by_id: dict[str, Operation] = {}
     for record in records:
-        operation_id = record.get("operation")
-        if not isinstance(operation_id, str):
-            continue
-        if record["kind"] == "operation-started":
-            _begin(operations_by_id, operation_id, record)
-        elif operation_id in operations_by_id:
-            # A garbled record is left out: its step then counts as uncertain and is looked for.
-            with suppress(KeyError, TypeError, ValueError, OverflowError):
-                operations_by_id[operation_id] = _updated(operations_by_id[operation_id], record)
+        apply_record(operations_by_id, record)
     return tuple(operations_by_id.values())
+
+
+def apply_record(operations_by_id: dict[str, Operation], record: Mapping[str, Any]) -> None:
+    """Add the operation that a record starts, or replace the one that it changes."""
+    operation_id = record.get("operation")
+    if not isinstance(operation_id, str):
+        return
+    if record["kind"] == "operation-started":
+        _begin(operations_by_id, operation_id, record)
+    elif operation_id in operations_by_id:
+        # A garbled record is left out: its step then counts as uncertain and is looked for.
+        with suppress(KeyError, TypeError, ValueError, OverflowError):
+            operations_by_id[operation_id] = _updated(operations_by_id[operation_id], record)
 
 
 def _begin(operations_by_id: dict[str, Operation], operation_id: str, record: Mapping[str, Any]) -> None:

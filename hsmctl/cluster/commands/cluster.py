@@ -363,7 +363,7 @@ def _certificates(session: Session, cluster: Cluster) -> tuple[tuple[ClusterCert
 
 
 def _open_operations(session: Session, cluster: Cluster) -> tuple[str, ...]:
-    operations = session.connection.operations.all()
+    operations = session.connection.operations.current()
     return tuple(
         operation.operation_id
         for operation in operations

@@ -11,8 +11,6 @@ from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import Operation
-from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.host.rules.client_check import ClientState, Component, ConfiguredCluster
 from hsmctl.host.rules.serving import hsm_addresses
 
@@ -71,23 +69,9 @@ class Ownership:
         return current_owners or former_owners
 
 
-def ownership(clusters: Sequence[Cluster], operations: Iterable[Operation]) -> Ownership:
-    """What the clusters of a region and the operations on them, oldest first, say about addresses."""
+def ownership(clusters: Sequence[Cluster], addresses: Iterable[tuple[str, str]]) -> Ownership:
+    """What the clusters of a region and the `addresses` of the journal's summary say about addresses."""
     cluster_ids = {cluster.cluster_id for cluster in clusters if cluster.state is not ClusterState.DELETED}
-    former = {}
-    for operation in operations:
-        cluster_id = operation.plan.cluster_id or ""
-        if cluster_id in cluster_ids:
-            former.update(dict.fromkeys(_addresses_in(operation), cluster_id))
+    former = {address: cluster_id for cluster_id, address in addresses if cluster_id in cluster_ids}
     current = {address: cluster.cluster_id for cluster in clusters for address in hsm_addresses(cluster)}
     return Ownership(current=current, former=former)
-
-
-def _addresses_in(operation: Operation) -> list[str]:
-    """Earlier versions stored only the IPv4 address of a deleted HSM."""
-    addresses: list[str] = []
-    for step in operation.plan.steps:
-        addresses += ClusterAddresses.of(step.inputs).cluster_addresses
-        if step.action == ClusterAction.DELETE_HSM and step.inputs.get("address"):
-            addresses.append(step.inputs["address"])
-    return addresses

@@ -40,18 +40,17 @@ def journal_fields(integration: Integration) -> dict[str, object]:
     }
 
 
-def with_service_warnings(plan: Plan, records: Callable[[], Iterable[_Record]]) -> Plan:
-    """The plan with a warning for each service that it can stop."""
+def with_service_warnings(plan: Plan, read_records: Callable[..., Iterable[_Record]]) -> Plan:
+    """The plan with a warning for each service that it can stop; `read_records` is `Journal.records`."""
     steps = [step for step in plan.steps if step.action in _RISKY]
-    used = _in_use(records()) if steps else []
+    used = _in_use(read_records(kinds=(APPLIED, REMOVED, MASTER_KEY_SEEN))) if steps else []
     found = (warning for step in steps for warning in _warnings(plan, step, used))
     return replace(plan, warnings=(*plan.warnings, *dict.fromkeys(found)))
 
 
 def _in_use(records: Iterable[_Record]) -> list[_Record]:
     """The integrations that the journal knows. A database counts after its removal too: its backups need the keys."""
-    own = (each for each in records if each.get("kind") in (APPLIED, REMOVED, MASTER_KEY_SEEN))
-    last = {(str(each.get("integration")), str(each.get("cluster_id"))): each for each in own}
+    last = {(str(each.get("integration")), str(each.get("cluster_id"))): each for each in records}
     return [each for each in last.values() if each["kind"] != REMOVED or each.get("product") == Product.ORACLE]
 
 

@@ -82,6 +82,10 @@ def parse_periods(words: Iterable[str]) -> tuple[Period, ...]:
     return tuple(periods)
 
 
+ORIGIN_RECORDS = ("key-generate", "key-generated", "key-import", "key-deleted", "key-renamed")
+"""The kinds of records that `journal_origins` reads."""
+
+
 def journal_origins(
     records: Iterable[Mapping[str, Any]], cluster_id: str, replica_names: Sequence[str]
 ) -> dict[Identity, KeyOrigin]:

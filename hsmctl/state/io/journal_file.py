@@ -17,21 +17,17 @@ from dataclasses import fields as fields_of
 from dataclasses import is_dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
-from hashlib import sha256
 from pathlib import Path
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import Conflict, explained
+from hsmctl.base.errors import explained
 from hsmctl.base.private_files import private_folder
 from hsmctl.base.stored_commands import store_advice
-from hsmctl.base.text_file import MIB
+from hsmctl.change.rules.summary import Summary
+from hsmctl.state.io.journal_lines import DAMAGE_ACCEPTED, VERSION, line_digest, open_journal, parse_line
+from hsmctl.state.io.journal_summary_file import JournalSummaryFile
+from hsmctl.state.rules.chain import kind_pattern
 
-VERSION = 1
-"""The format that this version writes; it also reads all older ones."""
-
-DAMAGE_ACCEPTED = "damage-accepted"
-_LARGEST = 256 * MIB
-"""Room for about 50,000 operations."""
 _Line = bytes
 
 
@@ -41,6 +37,7 @@ class FileJournal:
     def __init__(self, path: Path, clock: Clock) -> None:
         self.path = path
         self._clock = clock
+        self._summary = JournalSummaryFile(path)
 
     def append(self, kind: str, fields: Mapping[str, object]) -> None:
         """Write one record durably.
@@ -55,18 +52,34 @@ class FileJournal:
             if last and not last.endswith(b"\n"):
                 last = self._write(descriptor, b"\n", last + b"\n", "recovered", {"torn_bytes": len(last)})
             elif last:
-                _parsed(last, self.path)
+                parse_line(last, self.path)
             self._write(descriptor, b"", last, kind, encoded)
             os.fsync(descriptor)
 
-    def records(self) -> Iterator[Mapping[str, object]]:
-        """All readable records, oldest first; incomplete and damaged lines are left out.
+    def summary(self) -> Summary:
+        """What the records say about the present.
 
         Raises:
             Conflict: a record was written by a newer hsmctl.
         """
-        for line in self._lines():
-            if (record := _parsed(line, self.path)) is not None:
+        summary, _ = self._summary.read()
+        return summary
+
+    def discard_summary(self) -> None:
+        """Have the summary and the damage found again in all records."""
+        self._summary.discard()
+
+    def records(self, since: datetime | None = None, kinds: Collection[str] = ()) -> Iterator[Mapping[str, object]]:
+        """The records that `Journal.records` describes; incomplete and damaged lines are left out.
+
+        Raises:
+            Conflict: a record was written by a newer hsmctl.
+        """
+        offset = self._summary.first_offset(since, kinds) if since or kinds else 0
+        may_be_wanted = kind_pattern(kinds).search
+        for line in filter(may_be_wanted, self._lines(offset)):
+            record = parse_line(line, self.path)
+            if record is not None and (not kinds or record["kind"] in kinds):
                 yield record
 
     def size(self) -> int:
@@ -82,7 +95,8 @@ class FileJournal:
 
     def damaged(self) -> tuple[int, ...]:
         """The numbers, from 1, of lines that cannot be read or are not what was written."""
-        return tuple(sorted({*self.unreadable(), *(max(1, number - 1) for number in self.broken())}))
+        _, damage = self._summary.read()
+        return tuple(sorted({*damage.unreadable, *(max(1, number - 1) for number in damage.broken)}))
 
     def unreadable(self) -> tuple[int, ...]:
         """The numbers, from 1, of unreadable lines.
@@ -90,46 +104,18 @@ class FileJournal:
         An incomplete last line counts until the next record, because the file may have been cut off there. Accepted
         lines do not count. An empty file has lost its first.
         """
-        wrong = list[int]()
-        number = 0
-        for number, line in enumerate(self._lines(), 1):
-            record = _parsed(line, self.path)
-            if record is None:
-                wrong.append(number)
-            elif record["kind"] == "recovered" and wrong[-1:] == [number - 1]:
-                wrong.pop()
-            else:
-                wrong = _not_accepted(wrong, record)
-        if number or not self.path.exists():
-            return tuple(wrong)
-        return (1,)
+        _, damage = self._summary.read()
+        return tuple(damage.unreadable)
 
     def broken(self) -> tuple[int, ...]:
         """The numbers, from 1, of lines whose stored hash does not match the line before them."""
-        previous = b""
-        wrong = list[int]()
-        for number, line in enumerate(self._lines(), 1):
-            record = _parsed(line, self.path)
-            if record is not None and record.get("previous") != _digest(previous):
-                wrong.append(number)
-            elif record is not None:
-                wrong = _not_accepted(wrong, record)
-            previous = line
-        return tuple(wrong)
+        _, damage = self._summary.read()
+        return tuple(damage.broken)
 
-    def _lines(self) -> Iterator[_Line]:
-        with explained(self.path, "read"):
-            try:
-                stream = self.path.open("rb")
-            except FileNotFoundError:
-                return
-            with stream:
-                if os.fstat(stream.fileno()).st_size > _LARGEST:
-                    hint = (
-                        "archive it: move it out of the state folder; its open operations can then no longer be resumed"
-                    )
-                    raise Conflict(str(self.path), f"larger than {_LARGEST // MIB} MiB", hint)
-                yield from stream
+    def _lines(self, offset: int) -> Iterator[_Line]:
+        with open_journal(self.path) as stream:
+            stream.seek(offset)
+            yield from stream
 
     @contextmanager
     def _locked(self) -> Iterator[int]:
@@ -145,7 +131,7 @@ class FileJournal:
 
     def _write(self, descriptor: int, before: bytes, previous: _Line, kind: str, fields: Mapping[str, object]) -> _Line:
         """Append `before` and one record; returns the record's line."""
-        record = new_record(kind, fields, self._clock, previous=_digest(previous))
+        record = new_record(kind, fields, self._clock, previous=line_digest(previous))
         line = json.dumps(record, separators=(",", ":")).encode() + b"\n"
         left = memoryview(before + line)
         while left:
@@ -166,14 +152,6 @@ def new_record(kind: str, fields: Mapping[str, object], clock: Clock, **links: o
 def operator_name() -> str:
     """The user who runs hsmctl, also through sudo."""
     return os.environ.get("SUDO_USER") or _user_name(os.getuid())
-
-
-def _not_accepted(wrong: list[int], record: Mapping[str, object]) -> list[int]:
-    """The lines without those that this record accepts."""
-    known = record.get("lines") if record["kind"] == DAMAGE_ACCEPTED else None
-    if isinstance(known, list):
-        return [each for each in wrong if each not in known]
-    return wrong
 
 
 def _who() -> dict[str, object]:
@@ -233,28 +211,3 @@ def _last_line(descriptor: int) -> _Line:
     while b"\n" not in (tail := os.pread(descriptor, size, max(0, end - size)))[:-1] and size < end:
         size *= 2
     return tail[tail.rfind(b"\n", 0, -1) + 1 :]
-
-
-def _parsed(line: _Line, path: Path) -> dict[str, object] | None:
-    """The record of a line, or None if the line is incomplete or damaged.
-
-    Raises:
-        Conflict: a newer hsmctl wrote it.
-    """
-    try:
-        record: dict[str, object] = json.loads(line)
-        version = int(str(record["v"]))
-        if version <= VERSION and not (datetime.fromisoformat(str(record["at"])).tzinfo and record["kind"]):
-            return None
-    except (ValueError, TypeError, KeyError, RecursionError):
-        return None
-    if version > VERSION:
-        raise Conflict(str(path), f"its format is {version}, this hsmctl reads up to {VERSION}", "update hsmctl")
-    return record
-
-
-def _digest(line: _Line) -> str | None:
-    """The SHA-256 of a line with its newline; None for the empty line before the first."""
-    if line:
-        return sha256(line).hexdigest()
-    return None

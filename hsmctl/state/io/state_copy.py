@@ -14,6 +14,7 @@ from hsmctl.base.private_files import private_folder
 from hsmctl.state.io.s3_bucket import BucketObject
 
 VERSION = 1
+_PAGE = 500
 _WAIT_SECONDS = 10.0
 _TABLES = """
     BEGIN IMMEDIATE;
@@ -38,18 +39,33 @@ class StateCopy:
                 database.execute("SELECT key, body FROM objects WHERE key GLOB ? AND key > ?", (pattern, after))
             )
 
+    def pages(self, after: str, last: str) -> Iterator[dict[str, bytes]]:
+        """The content of the objects whose keys sort after `after` and up to `last`, in order and a few at a time."""
+        query = "SELECT key, body FROM objects WHERE key > ? AND key <= ? ORDER BY key LIMIT ?"
+        while True:
+            with self._opened() as database:
+                page = dict(database.execute(query, (after, last, _PAGE)))
+            if page:
+                yield page
+            if len(page) < _PAGE:
+                return
+            after = max(page)
+
     def versions(self, pattern: str) -> dict[str, str]:
         """The versions of the objects whose keys match a pattern with `*`."""
         with self._opened() as database:
             return dict(database.execute("SELECT key, version FROM objects WHERE key GLOB ?", (pattern,)))
 
-    def keep(self, objects: Mapping[str, BucketObject], instead_of: str = "") -> None:
-        """Store objects, and forget all others whose keys match the pattern `instead_of`."""
+    def keep(
+        self, objects: Mapping[str, BucketObject], instead_of: str = "", notes: Mapping[str, str] | None = None
+    ) -> None:
+        """Store objects together with notes, and forget all other objects whose keys match the pattern `instead_of`."""
         rows = [(key, each.version, each.body) for key, each in objects.items()]
         with self._opened() as database:
             if instead_of:
                 database.execute("DELETE FROM objects WHERE key GLOB ?", (instead_of,))
             database.executemany("INSERT OR REPLACE INTO objects VALUES (?, ?, ?)", rows)
+            database.executemany("INSERT OR REPLACE INTO notes VALUES (?, ?)", (notes or {}).items())
 
     def queue(self, folder: str, bodies: Iterable[bytes]) -> None:
         """Store what is to be sent to a folder of the bucket."""

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
 from hsmctl.change.rules.operation import Operation, operations
@@ -40,11 +41,20 @@ class ContextNames:
 
 
 def joining_records(
-    local: Sequence[Mapping[str, Any]], shared: Iterable[Mapping[str, Any]], context: ContextNames
+    local: Sequence[Mapping[str, Any]],
+    read_shared: Callable[[datetime], Iterable[Mapping[str, Any]]],
+    context: ContextNames,
 ) -> list[Mapping[str, Any]]:
-    """The context's records in a machine's own journal that the shared journal does not have."""
-    known = set(map(_identity, shared))
-    return [record for record in _belonging(local, context) if _identity(record) not in known]
+    """The context's records in a machine's own journal that the shared journal does not have.
+
+    `read_shared` gives the shared records since a time.
+    """
+    own_records = list(_belonging(local, context))
+    if not own_records:
+        return []
+    oldest = min(datetime.fromisoformat(record["at"]) for record in own_records)
+    known = set(map(_identity, read_shared(oldest)))
+    return [record for record in own_records if _identity(record) not in known]
 
 
 def _belonging(records: Sequence[Mapping[str, Any]], context: ContextNames) -> Iterator[Mapping[str, Any]]:

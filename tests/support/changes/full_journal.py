@@ -13,7 +13,7 @@ from support.world import MemoryJournal
 from hsmctl.change.rules.operation import OperationState, operations
 
 ROOT = Path(__file__).parents[3]
-_READ = re.compile(r"(?:journal\.records|operations\.all)\(\)")
+_READ = re.compile(r"(?:journal\.(?:records|summary)|operations\.(?:all|current))\(")
 
 
 class FullJournal(MemoryJournal):
@@ -24,10 +24,11 @@ class FullJournal(MemoryJournal):
         self._earlier = list(earlier)
         self._read_from = read_from
 
-    def records(self) -> Iterator[Mapping]:
+    def records(self, since=None, kinds=()) -> Iterator[Mapping]:
         stack = traceback.walk_stack(inspect.currentframe())
         self._read_from.update(f"{frame.f_code.co_filename}:{line}" for frame, line in stack)
-        return iter([*self._earlier, *super().records()])
+        earlier = [record for record in self._earlier if not kinds or record["kind"] in kinds]
+        return iter([*earlier, *super().records(since, kinds)])
 
 
 def reading_lines() -> dict[str, str]:

@@ -1,0 +1,256 @@
+"""The summary of a journal: what commands still need of it, however long it has become.
+
+It has every open operation, and of the closed ones the newest for each question that commands ask, such as which HSMs
+were ordered for a cluster. So a rule gives the same answer for the summary as for the whole journal. To ask a new
+question, add it to `_topics` or `_add_single` and raise `FORMAT`; stored summaries are then made again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import date, datetime, timedelta
+from typing import Any, NamedTuple
+
+from hsmctl.change.rules.operation import Operation, OperationState, StepState, apply_record
+
+FORMAT = 1
+Record = Mapping[str, Any]
+
+PASSWORD_ACTIONS = ("create-user", "change-password", "remove-mfa")
+"""The steps that set a password, as the journal names them."""
+_DRILL_NOUN = "recovery"
+_DRILL_FIELDS = ("cluster_id", "backup_id", "backup_at", "at", "verdict", "says")
+_MOST_ORDERS = 32
+"""More than the HSMs that a cluster can have, so that a repair which replaces each of them is known to its end."""
+_MOST_RECENT = 10
+_MOST_RECENT_STEPS = 50
+"""A longer operation, such as the deletion of many keys, is not kept merely because it is recent."""
+_DAY_SLACK = timedelta(days=1)
+"""A record's day is that of its own time zone, and a result can follow its announcement after midnight."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Summary:
+    """What a journal says about the present."""
+
+    operations: tuple[Operation, ...]
+    """The open operations and the closed ones that still matter, oldest first."""
+    records: tuple[Record, ...]
+    """The last hold of each cluster and error of each key store, test keys that may exist, and all restore tests."""
+    addresses: tuple[tuple[str, str], ...]
+    """Each cluster's id with every address that its HSMs had, the last used last."""
+    days: tuple[str, ...]
+    """The days on which the journal has records, in order."""
+    record_count: int
+    """How many records the whole journal has."""
+
+
+class _Topic(NamedTuple):
+    """A question that the newest closed operations of some kind answer."""
+
+    target: str
+    name: str
+    most: int = 1
+    """How many operations are kept for it."""
+
+
+class Summarizer:
+    """Makes a summary of records that are added in order.
+
+    A position says where a record is in its journal, so that the records of a period can be read without the others.
+    """
+
+    def __init__(self) -> None:
+        self._record_count = 0
+        self._operations: dict[str, Operation] = {}
+        self._records_by_operation: dict[str, list[Record]] = {}
+        self._start_positions: dict[str, int] = {}
+        self._kept_ids: dict[str, dict[str, list[str]]] = {}
+        """The closed operations that are kept, by the target and the name of a topic."""
+        self._single_records: dict[str, Record] = {}
+        self._addresses: dict[tuple[str, str], None] = {}
+        self._positions_by_day: dict[str, int] = {}
+        self._positions_by_kind: dict[str, int] = {}
+
+    def add(self, position: int, record: Record) -> None:
+        """Take in the next record. One that is garbled counts for as much as can be read of it."""
+        self._record_count += 1
+        self._positions_by_kind.setdefault(str(record["kind"]), position)
+        operation_id = record.get("operation")
+        day = str(datetime.fromisoformat(record["at"]).date())
+        first_needed = self._start_positions.get(str(operation_id), position)
+        self._positions_by_day[day] = min(first_needed, self._positions_by_day.get(day, position))
+        with suppress(AttributeError, KeyError, TypeError):
+            if isinstance(operation_id, str):
+                self._add_to_operation(operation_id, position, record)
+            else:
+                self._add_single(record)
+
+    def summary(self) -> Summary:
+        """Return the summary of the records so far."""
+        return Summary(
+            operations=tuple(self._operations.values()),
+            records=tuple(self._single_records.values()),
+            addresses=tuple(self._addresses),
+            days=tuple(sorted(self._positions_by_day)),
+            record_count=self._record_count,
+        )
+
+    def summary_with(self, records: Collection[Record]) -> Summary:
+        """Return the summary as if these records followed, which have no position yet."""
+        if not records:
+            return self.summary()
+        extended = Summarizer.restore(self.stored())
+        for record in records:
+            extended.add(0, record)
+        return extended.summary()
+
+    def operation_records(self) -> list[Record]:
+        """Return the records of the summary's operations."""
+        return [record for records in self._records_by_operation.values() for record in records]
+
+    def first_position(self, since: datetime | None, kinds: Collection[str]) -> int | None:
+        """Return where to begin reading for the arguments of `Journal.records`; None if there is no such record."""
+        first_day = "" if since is None else str(max(since.date(), date.min + _DAY_SLACK) - _DAY_SLACK)
+        day_positions = [position for day, position in self._positions_by_day.items() if day >= first_day]
+        kind_positions = [position for kind, position in self._positions_by_kind.items() if kind in kinds or not kinds]
+        if day_positions and kind_positions:
+            return max(min(day_positions), min(kind_positions))
+        return None
+
+    def stored(self) -> dict[str, Any]:
+        """Return the state as values for JSON."""
+        return {
+            "record_count": self._record_count,
+            "operations": self._records_by_operation,
+            "starts": self._start_positions,
+            "topics": self._kept_ids,
+            "records": self._single_records,
+            "addresses": list(self._addresses),
+            "days": self._positions_by_day,
+            "kinds": self._positions_by_kind,
+        }
+
+    @classmethod
+    def restore(cls, stored: Mapping[str, Any]) -> Summarizer:
+        """Return a summarizer that continues where the one that gave `stored` was."""
+        summarizer = cls()
+        summarizer._record_count = stored["record_count"]
+        for operation_id, records in stored["operations"].items():
+            summarizer._records_by_operation[operation_id] = list(records)
+            for record in records:
+                apply_record(summarizer._operations, record)
+        summarizer._start_positions = dict(stored["starts"])
+        summarizer._kept_ids = {target: dict(topics) for target, topics in stored["topics"].items()}
+        summarizer._single_records = dict(stored["records"])
+        summarizer._addresses = dict.fromkeys((cluster_id, address) for cluster_id, address in stored["addresses"])
+        summarizer._positions_by_day = dict(stored["days"])
+        summarizer._positions_by_kind = dict(stored["kinds"])
+        return summarizer
+
+    def _add_to_operation(self, operation_id: str, position: int, record: Record) -> None:
+        before = self._operations.get(operation_id)
+        apply_record(self._operations, record)
+        operation = self._operations.get(operation_id)
+        if operation is None:
+            return
+        self._records_by_operation.setdefault(operation_id, []).append(record)
+        if before is None:
+            self._start_positions[operation_id] = position
+            self._add_addresses(operation)
+        elif before.state is OperationState.OPEN and operation.state is not OperationState.OPEN:
+            self._close(operation)
+
+    def _add_addresses(self, operation: Operation) -> None:
+        """Note the addresses in a plan. Earlier versions stored only the IPv4 address of a deleted HSM."""
+        if not operation.plan.cluster_id:
+            return
+        for step in operation.plan.steps:
+            addresses = step.inputs.get("cluster_addresses", "").split()
+            if step.action == "delete-hsm":
+                addresses += step.inputs.get("address", "").split()
+            for address in addresses:
+                self._addresses.pop((operation.plan.cluster_id, address), None)
+                self._addresses[operation.plan.cluster_id, address] = None
+
+    def _close(self, operation: Operation) -> None:
+        """Keep an operation for its topics, and drop those that no topic needs any more."""
+        unneeded_ids = {operation.operation_id}
+        for topic in _topics(operation):
+            ids_by_name = self._kept_ids.setdefault(topic.target, {})
+            ids = list(dict.fromkeys([*ids_by_name.get(topic.name, ()), operation.operation_id]))
+            unneeded_ids.update(ids[: -topic.most])
+            ids_by_name[topic.name] = ids[-topic.most :]
+        unneeded_ids.update(self._end_topics(operation))
+        for ids_by_name in self._kept_ids.values():
+            unneeded_ids.difference_update(*ids_by_name.values())
+        for operation_id in unneeded_ids:
+            if self._operations[operation_id].state is not OperationState.OPEN:  # its id can have been used again
+                del self._operations[operation_id]
+                del self._records_by_operation[operation_id]
+                del self._start_positions[operation_id]
+
+    def _end_topics(self, operation: Operation) -> Iterator[str]:
+        """Forget the topics of a user or cluster that the operation has deleted; yields the ids that they had."""
+        ids_by_name = self._kept_ids.get(operation.target, {})
+        for step in (record.step for record in operation.steps if record.state is StepState.DONE):
+            if step.action == "delete-user":
+                yield from ids_by_name.pop(_password_topic(step.inputs), ())
+            elif step.action == "delete-cluster" and operation.plan.noun != _DRILL_NOUN:
+                for ids in self._kept_ids.pop(operation.target, {}).values():
+                    yield from ids
+
+    def _add_single(self, record: Record) -> None:
+        """Take in a record that belongs to no operation."""
+        match record["kind"]:
+            case "hold-set":
+                self._single_records[f"hold {record.get('cluster')}"] = record
+            case "key-store-error":
+                self._single_records[f"key store {record.get('store')}"] = record
+            case "canary-intended":
+                self._single_records[f"canary {record.get('label')} {record.get('id')}"] = record
+            case "canary-gone":
+                self._single_records.pop(f"canary {record.get('label')} {record.get('id')}", None)
+            case "backup-drill":
+                result = {name: record["result"][name] for name in _DRILL_FIELDS}
+                self._single_records[f"drill {self._record_count}"] = {"kind": record["kind"], "result": result}
+
+
+def summarize(records: Iterable[Record]) -> Summary:
+    """Return the summary of all records of a journal."""
+    summarizer = Summarizer()
+    for position, record in enumerate(records):
+        summarizer.add(position, record)
+    return summarizer.summary()
+
+
+def _topics(operation: Operation) -> Iterator[_Topic]:
+    """Yield the questions that a closed operation answers."""
+    target = operation.target
+    if len(operation.steps) <= _MOST_RECENT_STEPS:
+        yield _Topic("", "recent", _MOST_RECENT)
+    if operation.plan.noun == _DRILL_NOUN:
+        yield _Topic(target, "restore tests", _MOST_RECENT)
+        if operation.state is OperationState.ABANDONED:
+            yield _Topic("", "abandoned restore tests", _MOST_ORDERS)
+        return
+    if operation.state is OperationState.FINISHED and operation.plan.noun == "cluster up":
+        yield _Topic(target, "cluster up")
+    if operation.state is OperationState.FINISHED and "csr_file" in operation.found:
+        yield _Topic(target, "pause for an offline CA")
+    for record in operation.steps:
+        step = record.step
+        if step.action == "create-hsm" and record.changed:
+            yield _Topic(target, "orders", _MOST_ORDERS)
+        elif step.action == "create-hsm":
+            yield _Topic(target, "refused orders", _MOST_RECENT)
+        elif step.action == "delete-hsm" and record.changed and step.inputs.get("last"):
+            yield _Topic(target, "parking")
+        elif step.action in PASSWORD_ACTIONS and record.changed and "current" not in step.inputs:
+            yield _Topic(target, _password_topic(step.inputs))
+
+
+def _password_topic(inputs: Mapping[str, str]) -> str:
+    return f"password of {inputs.get('name')}"

@@ -1,0 +1,100 @@
+"""Reads the lines of the journal's file, and finds the damaged ones."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from datetime import datetime
+from hashlib import sha256
+from io import BytesIO
+from pathlib import Path
+from typing import BinaryIO
+
+from hsmctl.base.errors import Conflict, explained
+from hsmctl.base.text_file import MIB
+
+VERSION = 1
+"""The format that this version writes; it also reads all older ones."""
+DAMAGE_ACCEPTED = "damage-accepted"
+_LARGEST = 256 * MIB
+"""Room for about 50,000 operations."""
+
+
+@contextmanager
+def open_journal(path: Path) -> Iterator[BinaryIO]:
+    """Open the file for reading; one that does not exist is empty.
+
+    Raises:
+        HsmctlError: it cannot be read, or is too large.
+    """
+    with explained(path, "read"):
+        try:
+            stream = path.open("rb")
+        except FileNotFoundError:
+            yield BytesIO()
+            return
+        with stream:
+            if os.fstat(stream.fileno()).st_size > _LARGEST:
+                hint = "archive it: move it out of the state folder; its open operations can then no longer be resumed"
+                raise Conflict(str(path), f"larger than {_LARGEST // MIB} MiB", hint)
+            yield stream
+
+
+def parse_line(line: bytes, path: Path) -> dict[str, object] | None:
+    """Return the record of a line, or None if the line is incomplete or damaged.
+
+    Raises:
+        Conflict: a newer hsmctl wrote it.
+    """
+    try:
+        record: dict[str, object] = json.loads(line)
+        version = int(str(record["v"]))
+        if version <= VERSION and not (datetime.fromisoformat(str(record["at"])).tzinfo and record["kind"]):
+            return None
+    except (ValueError, TypeError, KeyError, RecursionError):
+        return None
+    if version > VERSION:
+        raise Conflict(str(path), f"its format is {version}, this hsmctl reads up to {VERSION}", "update hsmctl")
+    return record
+
+
+def line_digest(line: bytes) -> str | None:
+    """Return the SHA-256 of a line with its newline; None for the empty line before the first."""
+    if line:
+        return sha256(line).hexdigest()
+    return None
+
+
+@dataclass(kw_only=True)
+class LineDamage:
+    """The damage that was not accepted in the lines so far, by their numbers from 1."""
+
+    line_count: int = 0
+    last_digest: str | None = None
+    unreadable: list[int] = field(default_factory=list)
+    broken: list[int] = field(default_factory=list)
+    """The lines whose stored hash does not match the line before them."""
+
+    def add(self, line: bytes, record: Mapping[str, object] | None) -> None:
+        """Judge the next line; `record` is None if it cannot be read."""
+        self.line_count += 1
+        if record is None:
+            self.unreadable.append(self.line_count)
+        else:
+            self._add_record(record)
+        self.last_digest = line_digest(line)
+
+    def _add_record(self, record: Mapping[str, object]) -> None:
+        is_linked = record.get("previous") == self.last_digest
+        if not is_linked:
+            self.broken.append(self.line_count)
+        if record["kind"] == "recovered" and self.unreadable[-1:] == [self.line_count - 1]:
+            self.unreadable.pop()
+        accepted = record.get("lines")
+        if record["kind"] == DAMAGE_ACCEPTED and isinstance(accepted, list):
+            self.unreadable = [number for number in self.unreadable if number not in accepted]
+            if is_linked:
+                self.broken = [number for number in self.broken if number not in accepted]

@@ -1,0 +1,160 @@
+"""Keeps the summary of the journal's file up to date, and stores it beside that file.
+
+A stored summary has the checksum of the bytes that it covers. Whenever the journal has been written, that is compared
+again, so a journal that was edited, cut or replaced gets a new summary.
+"""
+
+from __future__ import annotations
+
+import time
+import zlib
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from copy import deepcopy
+from dataclasses import dataclass, field
+from datetime import datetime
+from pathlib import Path
+from threading import Lock
+from typing import Any, BinaryIO
+
+from hsmctl.base.private_files import write_private
+from hsmctl.base.text_file import MIB
+from hsmctl.change.rules.summary import Summarizer, Summary
+from hsmctl.state.io.journal_lines import LineDamage, open_journal, parse_line
+from hsmctl.state.rules.summary_file import pack_summary, unpack_summary
+
+_WORTH_STORING = 64 << 10
+"""Fewer bytes of the journal are read as fast as a summary."""
+_STORED_EVERY = 8 * MIB
+"""A command that runs out of time on a long journal leaves its progress to the next."""
+_SETTLED_SECONDS = 2.0
+"""A file system may give two writes the same time if they are no further apart."""
+
+
+@dataclass(kw_only=True)
+class _Progress:
+    """The complete lines of the journal that were read."""
+
+    size: int = 0
+    checksum: int = 0
+    stamp: str = ""
+    """The identity, size and times that the file had when `checksum` was last compared with it."""
+    damage: LineDamage = field(default_factory=LineDamage)
+    summarizer: Summarizer = field(default_factory=Summarizer)
+
+    @classmethod
+    def restore(cls, stored: Mapping[str, Any]) -> _Progress:
+        return cls(
+            size=stored["size"],
+            checksum=stored["checksum"],
+            stamp=stored["stamp"],
+            damage=LineDamage(**stored["damage"]),
+            summarizer=Summarizer.restore(stored["summarizer"]),
+        )
+
+    def stored(self) -> dict[str, Any]:
+        return {**vars(self), "damage": vars(self.damage), "summarizer": self.summarizer.stored()}
+
+
+class JournalSummaryFile:
+    """The summary of one journal; any thread and process may use it."""
+
+    def __init__(self, journal: Path) -> None:
+        self._journal = journal
+        self._path = journal.with_name(f"{journal.name}.summary")
+        self._lock = Lock()
+        self._progress: _Progress | None = None
+
+    def read(self) -> tuple[Summary, LineDamage]:
+        """Return the summary of the journal as it is now, and its damage."""
+        with self._lock:
+            progress, incomplete_line = self._catch_up()
+            damage = deepcopy(progress.damage)
+            last_records = []
+            if incomplete_line:
+                record = parse_line(incomplete_line, self._journal)
+                damage.add(incomplete_line, record)
+                if record is not None:
+                    last_records.append(record)
+            elif not progress.size and self._journal.exists():
+                damage.unreadable.append(1)
+            return progress.summarizer.summary_with(last_records), damage
+
+    def first_offset(self, since: datetime | None, kinds: Collection[str]) -> int:
+        """Return the byte at which to begin reading for the arguments of `Journal.records`."""
+        with self._lock:
+            progress, _ = self._catch_up()
+            offset = progress.summarizer.first_position(since, kinds)
+            return progress.size if offset is None else offset
+
+    def discard(self) -> None:
+        """Have the next reader make the summary again from all records."""
+        with self._lock:
+            self._progress = _Progress()
+
+    def _catch_up(self) -> tuple[_Progress, bytes]:
+        """Take in the new lines; also returns the last line if it has no end yet."""
+        progress = self._progress or self._load()
+        stamp = _stamp(self._journal)
+        incomplete_line = b""
+        with open_journal(self._journal) as stream:
+            is_untouched = bool(stamp) and stamp == progress.stamp
+            if not is_untouched and _checksum(stream, progress.size) != progress.checksum:
+                progress = _Progress()
+            self._progress = progress
+            has_settled = bool(stamp) and stamp != progress.stamp
+            progress.stamp = stamp
+            stored_size = progress.size
+            stream.seek(progress.size)
+            for line in stream:
+                if not line.endswith(b"\n"):
+                    incomplete_line = line
+                    break
+                self._add_line(progress, line)
+                if progress.size - stored_size >= _STORED_EVERY:
+                    self._store(progress)
+                    stored_size = progress.size
+        # While an operation writes, storing each of its steps would cost more than reading them again.
+        if has_settled or progress.size - stored_size >= _WORTH_STORING:
+            self._store(progress)
+        return progress, incomplete_line
+
+    def _add_line(self, progress: _Progress, line: bytes) -> None:
+        record = parse_line(line, self._journal)
+        if record is not None:
+            progress.summarizer.add(progress.size, record)
+        progress.damage.add(line, record)
+        progress.size += len(line)
+        progress.checksum = zlib.crc32(line, progress.checksum)
+
+    def _load(self) -> _Progress:
+        try:
+            return unpack_summary(self._path.read_bytes(), _Progress.restore) or _Progress()
+        except OSError:
+            return _Progress()
+
+    def _store(self, progress: _Progress) -> None:
+        if progress.size >= _WORTH_STORING:
+            with suppress(OSError):  # a full disk or a read-only folder only costs time
+                write_private(self._path, pack_summary(progress.stored()))
+
+
+def _stamp(path: Path) -> str:
+    """Return a text that every write of the file changes; empty if the next write might not change it."""
+    with suppress(OSError):
+        status = path.stat()
+        if abs(time.time() - status.st_ctime) > _SETTLED_SECONDS:
+            return f"{status.st_ino} {status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
+    return ""
+
+
+def _checksum(stream: BinaryIO, size: int) -> int | None:
+    """Return the CRC-32 of the first bytes of a file; None if it has fewer."""
+    checksum = 0
+    while size:
+        block = stream.read(min(size, MIB))
+        if not block:
+            return None
+        checksum = zlib.crc32(block, checksum)
+        size -= len(block)
+    return checksum

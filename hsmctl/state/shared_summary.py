@@ -1,0 +1,101 @@
+"""Stores the summary of the shared journal: in this machine's copy, and in the bucket for machines that have none.
+
+A summary names the last entry that it covers by number and hash. It is used only if the journal has that entry, and
+the later entries are always read, so versions of hsmctl that write no summary can share the bucket.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from datetime import timedelta
+
+from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.change.rules.summary import FORMAT
+from hsmctl.state.bucket_access import BucketAccess
+from hsmctl.state.io.s3_bucket import BucketObject
+from hsmctl.state.io.state_copy import StateCopy
+from hsmctl.state.rules.chain import ENTRIES, Chain, entry_key, parse_entry
+from hsmctl.state.rules.lease import LOCKS
+from hsmctl.state.rules.summary_file import pack_summary, unpack_summary
+
+SUMMARY_KEY = f"{LOCKS}summary-{FORMAT}.gz"
+"""It has holds and operations, so it lies where `iam policy` lets only those roles write that may add entries."""
+_MOST_BEHIND = 2
+"""The entries that the bucket's summary may lack before it is written again."""
+_SHARED_UP_TO = "summary shared up to"
+
+_logger = logging.getLogger("hsmctl.team")
+
+
+class SharedSummary:
+    """The stored forms of a `Chain`."""
+
+    def __init__(self, bucket: BucketAccess, copy: StateCopy) -> None:
+        self._bucket = bucket
+        self._copy = copy
+        self._stored_up_to = 0
+
+    def load(self) -> Chain | None:
+        """Return this machine's summary, if it fits the entries of its copy."""
+        self._stored_up_to = 0
+        chain = unpack_summary(self._copy.bodies(SUMMARY_KEY).get(SUMMARY_KEY, b""), Chain.restore)
+        if chain is None:
+            return None
+        last_key = entry_key(chain.last)
+        if not chain.ends_with(self._copy.bodies(last_key).get(last_key, b"")):
+            return None
+        self._stored_up_to = chain.last
+        return chain
+
+    def store(self, chain: Chain) -> None:
+        """Store the summary on this machine, unless it has that already or the journal is damaged."""
+        if chain.problems or chain.last == self._stored_up_to:
+            return
+        with suppress(Unreachable):  # a full disk only costs time
+            queued_entries = filter(None, map(parse_entry, self._copy.unsent(ENTRIES).values()))
+            body = pack_summary(chain.stored(awaited_ids={entry.entry_id for entry in queued_entries}))
+            self._copy.keep({SUMMARY_KEY: BucketObject(body, "", timedelta())})
+            self._stored_up_to = chain.last
+
+    def discard(self) -> None:
+        """Forget this machine's summary, and what it knows of the bucket's."""
+        self._copy.keep({}, instead_of=SUMMARY_KEY, notes={_SHARED_UP_TO: ""})
+        self._stored_up_to = 0
+
+    def download(self) -> tuple[Chain, BucketObject] | None:
+        """Return the bucket's summary with the last entry that it covers; None unless the journal has that entry."""
+        chain = _parse(self._bucket.get(SUMMARY_KEY))
+        if chain is None or (last_entry := self._last_entry(chain)) is None:
+            return None
+        self._copy.set_note(_SHARED_UP_TO, str(chain.last))
+        return chain, last_entry
+
+    def share(self, chain: Chain, *, is_verified: bool = False) -> None:
+        """Write the summary to the bucket if that has none as new. A role that may not do so loses nothing.
+
+        `is_verified` says that the chain was just made of all entries, so that it replaces any other summary.
+        """
+        if chain.problems or 0 <= chain.last - int(self._copy.note(_SHARED_UP_TO) or 0) <= _MOST_BEHIND:
+            return
+        try:
+            stored = self._bucket.get(SUMMARY_KEY)
+            shared_chain = None if is_verified else _parse(stored)
+            if shared_chain and chain.last - shared_chain.last <= _MOST_BEHIND and self._last_entry(shared_chain):
+                self._copy.set_note(_SHARED_UP_TO, str(min(chain.last, shared_chain.last)))
+                return
+            self._copy.set_note(_SHARED_UP_TO, str(chain.last))  # first, so that a role that is denied asks once
+            body = pack_summary(chain.stored())
+            if stored is None or stored.body != body:
+                self._bucket.put(SUMMARY_KEY, body, stored.version if stored else None)
+        except HsmctlError as error:
+            _logger.info("the summary of the journal was not shared: %s", error)
+
+    def _last_entry(self, chain: Chain) -> BucketObject | None:
+        """Return the entry with which a chain ends, if the bucket's journal has it."""
+        entry = self._bucket.get(entry_key(chain.last))
+        return entry if entry and chain.ends_with(entry.body) else None
+
+
+def _parse(stored: BucketObject | None) -> Chain | None:
+    return unpack_summary(stored.body, Chain.restore) if stored else None
