@@ -18,7 +18,7 @@ from support.world import FakePlane, World, three_hsms
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
-from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.base.settings.entries import ClientEntry, CliMode
 from hsmctl.host.approval import SigningKey
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
 from hsmctl.host.io.client_hosts import HostConnections
@@ -195,6 +195,29 @@ def test_no_process_list_shows_a_secret(console: CliConsole) -> None:
         over.set()
         watcher.join()
     assert seen == []
+
+
+def test_a_single_command_has_the_pin_only_in_its_environment(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CLOUDHSM_PIN", "somebody:else")
+    password = " a'b\"c\\d $(e) %s ü "
+    with host.consoles().open(host.name, CLUSTER, mode=CliMode.SINGLE) as console:
+        console.users()
+        assert json.loads((host.folder / "single").read_text())["pin"] is None
+        with console.login(Login("admin", Secret(password)), Role.ADMIN) as session:
+            session.keys({"label": "my key $(id) *"}, verbose=False)
+    assert json.loads((host.folder / "single").read_text()) == {
+        "words": ["key", "list", "--max-items", "1000", "--filter", "attr.label=my key $(id) *"],
+        "pin": f"admin:{password}",
+    }
+
+
+def test_a_single_command_names_a_missing_program(host: Host) -> None:
+    (host.folder / "cloudhsm-cli").unlink()
+    with (
+        host.consoles().open(host.name, CLUSTER, mode=CliMode.SINGLE) as console,
+        pytest.raises(Conflict, match="no cloudhsm-cli"),
+    ):
+        console.users()
 
 
 def test_temporary_files_are_gone_afterwards(host: Host) -> None:

@@ -100,6 +100,7 @@ def obey(words: list[str]) -> None:
 
 def main() -> None:
     if sys.argv[1:2] != ["interactive"]:
+        (STATE.parent / "single").write_text(json.dumps({"words": sys.argv[1:], "pin": os.environ.get("CLOUDHSM_PIN")}))
         obey(sys.argv[1:])
         return
     while True:
