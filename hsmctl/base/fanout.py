@@ -9,7 +9,7 @@ from contextvars import copy_context
 from typing import Generic, TypeVar
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.progress import PROGRESS, Activity, current_activity, followed
 from hsmctl.base.time_limit import end_of_limit, timed_out
@@ -88,18 +88,6 @@ def each(
         yield targets[place], outcome
     for place, target in fan.waiting.items():
         yield target, fan.late(place)
-
-
-def each_within(
-    targets: Sequence[Target], work: Callable[[Target], Value], *, clock: Clock, seconds: float
-) -> Iterator[tuple[Target, Outcome[Value]]]:
-    """As `each`, with a limit of hsmctl's own, which no --timeout extends."""
-    fan = FanOut(targets, work, clock)
-    for place, outcome in fan.outcomes(clock.monotonic() + seconds):
-        yield targets[place], outcome
-    for target in fan.waiting.values():
-        hint = "check the connection to it, and its load"
-        yield target, Failed(Unreachable(str(target), f"timed out after {seconds:.0f} s", hint))
 
 
 def within(work: Callable[[], Value], what: str, *, clock: Clock, deadline: float | None = None) -> Value:

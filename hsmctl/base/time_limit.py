@@ -15,12 +15,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from datetime import timedelta
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import TimedOut
 from hsmctl.base.progress import Activity, current_activity
-from hsmctl.base.text_format import lasting
 
 SILENCE_SECONDS = 30.0
 """An endpoint or a host that says nothing for so long counts as dead."""
@@ -136,7 +134,7 @@ def timed_out(what: str, *, silence: float | None = None, fix: str = "", activit
     activity = activity or current_activity()
     why = "timed out"
     if silence is not None and current_limit().typed is None and seconds_left():
-        why += f" after {lasting(timedelta(seconds=silence))} of silence"
+        why += f" after {silence:.0f} s of silence"
     if activity.waiting_for and not fix and activity.waiting_for not in what:
         why += f" while waiting for {activity.waiting_for}"
     if tally := activity.slowest:

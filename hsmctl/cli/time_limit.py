@@ -15,7 +15,7 @@ from hsmctl.cli.session import Session
 P = ParamSpec("P")
 
 
-def time_limited(_former_default: str = "") -> Callable[[Callable[Concatenate[Session, P], int]], Callable[..., int]]:
+def time_limited() -> Callable[[Callable[Concatenate[Session, P], int]], Callable[..., int]]:
     """Add the option --timeout to a command, and end the command by it."""
 
     def add(function: Callable[Concatenate[Session, P], int]) -> Callable[..., int]:

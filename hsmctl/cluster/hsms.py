@@ -61,7 +61,6 @@ KEEP_IP_LEAVES = 3
 ONE_HSM_WARNING = "with one HSM, clients cannot create or use keys unless their key availability check is disabled"
 
 _TIME_LIMIT = timedelta(hours=1)
-_CLIENT_SECONDS = 60.0
 _REPLACED_WITHIN = timedelta(minutes=10)
 """How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
 
@@ -458,11 +457,10 @@ class Hsms(Service):
         yield from ()
         cluster = self.account.cluster(results["cluster_id"])
         clients = self.connection.clients
-        deadline = self.clock.monotonic() + _CLIENT_SECONDS
         advice_by_host = {}
         owners = ownership(self.account.described(), self.journal.summary().addresses)
         hosts = self.connection.host_names(cluster, clients.names())
-        for host, state in in_parallel(hosts, clients.look, clock=self.clock, deadline=deadline):
+        for host, state in in_parallel(hosts, clients.look, clock=self.clock):
             if isinstance(state, Failed):
                 advice_by_host[f"client {host}"] = f"not checked ({state.error}): " + Command(
                     "client check", host, cluster=SAME_CLUSTER

@@ -15,7 +15,7 @@ from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.command import Command, OptionAdvice
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, SET_PRICE
@@ -65,7 +65,6 @@ from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.rules.initialization import ANCHOR
 
-_NETWORK_SECONDS = 60.0
 _CA_HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --trust-anchor FILE"
 _STORED_WAIVERS = {SafetyCheck.ZONES: "<SafetyCheck.ZONES: 'zones'>"}
 """The checks that `cluster up` can waive, as the digest of its options spells them."""
@@ -309,7 +308,7 @@ class ClusterUp(Service):
             proofs += host_proofs.network(hosts.main.name, cluster, zones, target.peers, pauses=pauses)
         other_names = [client.host for client in target.other_clients]
         read_network = partial(host_proofs.network, cluster=cluster, new_zones=zones, peers=target.peers)
-        outcomes = dict(each_within(other_names, read_network, clock=self.clock, seconds=_NETWORK_SECONDS))
+        outcomes = dict(each(other_names, read_network, clock=self.clock))
         for name in other_names:
             outcome = outcomes[name]
             if isinstance(outcome, Failed):

@@ -10,6 +10,7 @@ from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Secret
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Service
 from hsmctl.host.approval import SigningKey
 from hsmctl.key.certificates import KeyCertificates
@@ -23,8 +24,6 @@ from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri
 from hsmctl.token.rules.replica import Replica
 
 _logger = logging.getLogger(__name__)
-_SECONDS = 60.0
-"""The time limit for one signature, including connection and login."""
 
 
 class SigningKeyOpener(Service):
@@ -44,7 +43,7 @@ class SigningKeyOpener(Service):
             return open_key_file(place, passphrase, for_hsm=for_hsm)
         name = KeyName.parse(place)
         replica = self._token(name.uri)
-        key, public_pem = self.use(KeyCertificates).public((replica,), name, seconds=_SECONDS)
+        key, public_pem = self.use(KeyCertificates).public((replica,), name, seconds=seconds_left())
         is_ec = key.key_type == "EC"
         if not is_ec and key.key_type != "RSA":
             raise UsageError(
@@ -67,7 +66,7 @@ class SigningKeyOpener(Service):
 
         def sign(data: bytes, digest: str = "sha256", *, prehashed: bool = False) -> bytes:
             options = SignatureOptions(algorithm=algorithm, digest=digest, der=is_ec, prehashed=prehashed)
-            return self.use(KeySignatures).sign((replica,), name, [data], options, seconds=_SECONDS).signature
+            return self.use(KeySignatures).sign((replica,), name, [data], options, seconds=seconds_left()).signature
 
         def sign_data(data: bytes) -> bytes:
             """Sign the data with SHA-256, which recipients expect, or with a stronger hash if that is refused."""

@@ -11,7 +11,7 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.fanout import each_within
+from hsmctl.base.fanout import each
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
@@ -28,8 +28,6 @@ from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.token.rules.key import is_kms_label
 
-_SECONDS = 600.0
-"""Time limit for describing all keys, unless the command has a shorter one."""
 _HISTORY = timedelta(days=90)
 _NAMED = 3
 """How many keys a message names."""
@@ -59,7 +57,7 @@ class KmsKeyReader(Service):
         for alias, key_id in sorted(self._kms.aliases().items()):
             aliases[key_id] = (*aliases.get(key_id, ()), alias)
         ids = [key_id for key_id in self._kms.ids() if not aliases.get(key_id, ("",))[0].startswith("alias/aws/")]
-        found = dict(each_within(ids, self._kms.describe, clock=self.clock, seconds=_SECONDS))
+        found = dict(each(ids, self._kms.describe, clock=self.clock))
         read = (one.value for one in found.values() if isinstance(one, Ok) and one.value)
         keys = sorted((replace(key, aliases=aliases.get(key.key_id, ())) for key in read), key=lambda key: key.name)
         return keys, {key_id: one.error for key_id, one in found.items() if isinstance(one, Failed)}

@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, TimedOut
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, late, within
+from hsmctl.base.progress import Activity, followed
 from hsmctl.base.time_limit import end_of_limit, patience
 from hsmctl.cluster.io.audit_log import readable_logs
 from hsmctl.cluster.rules.count_gaps import latest, recent
@@ -162,15 +163,17 @@ class KeyListings(Service):
     ) -> ClusterKeyListing:
         """List the keys on an open console, without AWS's count. `after_listing` reads more in each user's session.
 
-        Several users list at the same time. At the `deadline`, a monotonic time, the keys of those that have finished
+        Several users list at the same time. At the `deadline`, a monotonic time, the keys that have arrived
         are returned, and no further user logs in. `having` is a filter of `CliSession.keys`, to look for one key.
         """
         logins_by_user = {login.user.lower(): login for login in logins.logins}
         sessions = threading.Semaphore(_AT_ONCE)
         has_ended = threading.Event()
+        activities: dict[str, Activity] = {}
 
         def list_keys(user: str) -> _UserKeys:
-            with sessions:
+            with sessions, followed() as activity:
+                activities[user] = activity
                 if has_ended.is_set():
                     raise late(user).error
                 read = partial(self._keys_of, login=logins_by_user[user], after_listing=after_listing, having=having)
@@ -187,6 +190,8 @@ class KeyListings(Service):
         for user in logins_by_user:
             outcome = outcomes[user]
             if isinstance(outcome, Failed):
+                if isinstance(outcome.error, TimedOut) and user in activities:
+                    listing = _with_first_pages(listing, user, activities[user])
                 listing = listing.with_error(user, outcome.error)
                 continue
             listing = listing.with_keys(user, outcome.value.keys, outcome.value.missed_keys)
@@ -298,3 +303,12 @@ class KeyListings(Service):
                 raise
             return replace(user_keys, later_error=error)
         return user_keys
+
+
+def _with_first_pages(listing: ClusterKeyListing, user: str, activity: Activity) -> ClusterKeyListing:
+    """Add the keys that a user had listed when the time ran out, if it is known how many are missing."""
+    tally = activity.slowest
+    keys = activity.read_so_far(ReportedKey)
+    if tally is None or tally.total is None or tally.total <= len(keys):
+        return listing
+    return listing.with_keys(user, keys, tally.total - len(keys))

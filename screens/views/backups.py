@@ -151,7 +151,7 @@ class BackupsScreen(ClusterBaseScreen):
     @work(group="copies", exclusive=True)
     async def _read_copies(self) -> None:
         try:
-            self._copies = await call(partial(_copies_elsewhere, self.session.connection), seconds=60.0)
+            self._copies = await call(partial(_copies_elsewhere, self.session.connection))
         except HsmctlError as error:
             self._copies = BackupCopies(copies=(), unread={"the other regions": str(error)})
         self.backups.redraw()

@@ -10,7 +10,7 @@ import pytest
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.fanout import each, each_within
+from hsmctl.base.fanout import each
 
 CLOCK = SystemClock()
 
@@ -57,11 +57,3 @@ def test_an_unexpected_error_is_raised() -> None:
 
 def test_no_targets_have_no_outcomes() -> None:
     assert list(each([], str, clock=CLOCK, deadline=0)) == []
-
-
-def test_a_fixed_limit_does_not_advise_a_longer_timeout() -> None:
-    release = threading.Event()
-    outcomes = dict(each_within(["app1"], lambda _: release.wait(), clock=CLOCK, seconds=0))
-    release.set()
-    error = outcomes["app1"].error
-    assert (type(error), error.what, "--timeout" in error.hint) == (Unreachable, "app1", False)

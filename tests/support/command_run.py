@@ -7,7 +7,7 @@ import io
 import json
 import shutil
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import dataclass
 from pathlib import Path
@@ -78,6 +78,7 @@ def hsmctl(
     terminal: bool = False,
     encoding: str = "utf-8",
     environ: Mapping[str, str] | None = None,
+    age: Callable[[], float] = lambda: 0.0,
 ) -> Ran:
     """Run `hsmctl ARGUMENTS` on the test world; the environment contains only the folders of hsmctl."""
     stdout, stderr = (Screen(terminal=terminal, encoding=encoding) for _ in range(2))
@@ -89,5 +90,5 @@ def hsmctl(
         return world.hsmctl(context, folder=folder)
 
     with redirect_stdout(stdout), redirect_stderr(stderr):
-        code = run(arguments, connect, variables)
+        code = run(arguments, connect, variables, age=age)
     return Ran(code, stdout.getvalue(), stderr.getvalue())

@@ -108,7 +108,7 @@ def test_a_refusal_while_an_hsm_leaves_is_unknown(world):
     assert world.run(*CHECK).code == 6
 
 
-def test_the_wait_for_copies_does_not_outlast_the_second_listing(tmp_path):
+def test_the_second_listing_waits_for_copies_as_the_first_does(tmp_path):
     world = ScheduledWorld.at(tmp_path)
     world.consoles = StrictConsoles(world.consoles.cluster)
     world.consoles.takes_other_configuration = True
@@ -116,4 +116,4 @@ def test_the_wait_for_copies_does_not_outlast_the_second_listing(tmp_path):
     world.estate.keys = {hsm_id: [500.0 + minute for minute in range(60)] for hsm_id in HSMS}
     began = world.clock.monotonic()
     assert "Key key-0 " in world.run(*CHECK).out
-    assert 3 < world.clock.monotonic() - began <= 10
+    assert 30 < world.clock.monotonic() - began <= 40

@@ -97,7 +97,7 @@ class SignedBundle:
 @verb("status", "hsmctl --lab quorum status", "hsmctl -c prod quorum status cluster-a2b3c4d5e6f -o json")
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @client_option
-@time_limited("60s")
+@time_limited()
 def status(session: Session, cluster: str | None, client: str | None) -> int:
     """Show the approvals needed for each service, the approvers and open quorum tokens. Needs no login.
 
@@ -179,7 +179,7 @@ def sign(session: Session, bundle: str, user: str, key: str, *, replaced: bool) 
 )
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @client_option
-@time_limited("60s")
+@time_limited()
 def list_tokens(session: Session, cluster: str | None, client: str | None) -> int:
     """List the open quorum tokens, if the client host shows them without a login.
 

@@ -69,7 +69,7 @@ class UserList:
 @verb("list", "hsmctl --lab user list", "hsmctl -c prod user list cluster-a2b3c4d5e6f --client app1 -o json")
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @client_option
-@time_limited("60s")
+@time_limited()
 def list_users(session: Session, cluster: str | None, client: str | None) -> int:
     """List the users of a cluster with role, lock, MFA, quorum registration and coverage. No login is needed.
 

@@ -13,7 +13,6 @@ import json
 import platform
 import re
 import sys
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
@@ -27,8 +26,9 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, Usage
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.settings.hints import allow_sudo
 from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import SILENCE_SECONDS, deadline_for_answer
 from hsmctl.host.io.client_hosts import HostConnections
-from hsmctl.host.io.context_clients import CONNECT_SECONDS, ContextClients
+from hsmctl.host.io.context_clients import ContextClients
 from hsmctl.host.io.host_files import HostFiles, check_no_sdk3, parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component, ConfiguredCluster
 from hsmctl.host.rules.probe import LOCAL, PORTS
@@ -151,7 +151,7 @@ class HostClients:
         """
         if host == LOCAL:
             return _own_python(libraries)
-        deadline = time.monotonic() + (_WHEEL_SECONDS if wheels else CONNECT_SECONDS)
+        deadline = deadline_for_answer(silence=_WHEEL_SECONDS if wheels else SILENCE_SECONDS)
         with closing(self._hosts.remote(host, deadline)) as machine:
             answer = describe_python(machine, self._pythons.get(host, ""), libraries, wheels, deadline)
         return HostPython(**{**answer, "problem": printable(answer["problem"])})

@@ -15,8 +15,6 @@ from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.io.terminal import Terminal
 from hsmctl.host.rules.probe import LOCAL
 
-CONNECT_SECONDS = 30.0
-
 
 class TerminalHost(ClientHost, Protocol):
     """A client host that can run a program in a terminal."""

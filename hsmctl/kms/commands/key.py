@@ -27,7 +27,7 @@ from hsmctl.kms.store_checks import StoreChecks
 @store_argument
 @click.option("--compare", is_flag=True, help="Log in as admin, and find missing and orphaned keys in the cluster.")
 @through(approved=False)
-@time_limited("3m")
+@time_limited()
 def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compare: bool) -> int:
     """List the KMS keys of one key store, or those of all key stores and the imported ones.
 
@@ -53,7 +53,7 @@ def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compa
 @verb("usage", "hsmctl -c prod kms key usage alias/orders --since 24h")
 @click.argument("kms_key")
 @click.option("--since", type=TimeOption(), default="30d", show_default=True, help="Start; at most 90 days ago.")
-@time_limited("2m")
+@time_limited()
 def usage(session: Session, kms_key: str, since: TimeOption.Value) -> int:
     """Show when a KMS key was last used, and by whom, from CloudTrail.
 

@@ -14,8 +14,9 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OrClusterId, OutputPath, TimeLimit
+from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OrClusterId, OutputPath, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, passphrase_file_option, verb
@@ -61,10 +62,8 @@ class ManifestWritten:
     show_default=True,
     help="Maximum age of the restore test and the manifest.",
 )
-@click.option(
-    "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="60s", show_default=True, help="Time limit."
-)
-def report(session: Session, cluster: str | None, target: str | None, max_age: float, deadline: float) -> int:
+@timeout_option()
+def report(session: Session, cluster: str | None, target: str | None, max_age: float) -> int:
     """Show the last restore test, whether failover to another region would work, and what is missing.
 
     Exit code 1: something is missing. 6: something could not be read.
@@ -75,7 +74,7 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
     connection = session.connection
     most = timedelta(seconds=max_age)
     chosen = connection.account.only(cluster)
-    found = connection.use(RecoveryReports).report(chosen, seconds=deadline - session.age(), region=target, most=most)
+    found = connection.use(RecoveryReports).report(chosen, seconds=seconds_left(), region=target, most=most)
     return session.show(REPORT, found, region=chosen.region, code=found.level.exit_code)
 
 
@@ -96,12 +95,8 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
     help="Client host to ask. Default: one that serves the cluster.",
 )
 @passphrase_file_option
-@click.option(
-    "--timeout", "deadline", cls=TimeLimit, type=Seconds(), default="5m", show_default=True, help="Time limit."
-)
-def manifest(
-    session: Session, cluster: str | None, key: str, copy: Path | None, client: str | None, deadline: float
-) -> int:
+@timeout_option()
+def manifest(session: Session, cluster: str | None, key: str, copy: Path | None, client: str | None) -> int:
     """Sign the list of a healthy cluster's keys and users, which a restore test compares a backup with.
 
     `backup drill` needs a manifest from before the backup, to tell whether the restored cluster has everything. Sign a
@@ -117,7 +112,7 @@ def manifest(
     chosen = connection.account.only(cluster)
     prompt = Prompt(PromptKind.PASSPHRASE, key)
     opened = connection.use(SigningKeyOpener).open(key, lambda: connection.asked(prompt, None))
-    signed, scope = connection.use(Manifests).sign(chosen, opened, host=client, copy=copy, seconds=deadline)
+    signed, scope = connection.use(Manifests).sign(chosen, opened, host=client, copy=copy, seconds=seconds_left())
     written = ManifestWritten(
         cluster_id=chosen.cluster_id,
         file=str(signed.file),

@@ -79,6 +79,8 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
     """Return what a check has listed; None if it can have missed keys of its users."""
     if evidence.keys is None or EvidenceLevel.HOST in evidence.failures:
         return None
+    if (evidence.total or 0) > len(evidence.keys):
+        return None
     if (evidence.connected or 0) < len(evidence.active) + len(evidence.degraded):
         return None
     complete = set()
