@@ -39,14 +39,15 @@ WITHOUT_PACKAGE = ("find", "read")
 
 
 def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
-    """The token objects that have the class, id and label of `template`, as they are listed.
+    """The token objects that have the attributes of `template`, as they are listed; with `most`, only so many.
 
     Raises:
         Refused: The template is invalid.
     """
     names = args.get("template") or {}
-    found = module.reader(session).page(module.direct.find(session.handle, search_template(names)))
-    return {"keys": [key for key in found if has_names(key, names)]}
+    handles = module.direct.find(session.handle, search_template(names))
+    keys = module.reader(session).page(handles[: args.get("most")])
+    return {"keys": [key for key in keys if has_names(key, names)]}
 
 
 def read(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:

@@ -43,8 +43,10 @@ _DESTROYABLE = cast("pkcs11.Attribute", 0x172)
 _UNNAMED = {"nss_db": _NSS_DB, "destroyable": _DESTROYABLE}
 """Attributes of requests that not every python-pkcs11 names."""
 _CKA_TOKEN = 0x001
-_NAMES = numbers("class 000 id 102 label 003")
-"""The attributes that name an object, CKA_*."""
+_NAMES = ("class", "id", "label")
+"""The attributes that name an object."""
+_SEARCHABLE = numbers("class 000 id 102 label 003 key_type 100 check_value 090 modulus 120 ec_point 181 unwrap 107")
+"""CKA_*."""
 Template = dict["pkcs11.Attribute", Any]
 _BYTES = (
     "LABEL",
@@ -127,7 +129,7 @@ def packed(wanted: Template) -> dict[int, bytes]:
 
 
 def search_template(names: Mapping[str, Any]) -> dict[int, bytes]:
-    """The template that finds token objects by class, id or label. It does not need python-pkcs11.
+    """The template that finds token objects by the `_SEARCHABLE` attributes. It does not need python-pkcs11.
 
     A library may refuse to search for an empty id or label, so the caller compares those with `has_names`.
 
@@ -137,10 +139,18 @@ def search_template(names: Mapping[str, Any]) -> dict[int, bytes]:
     wanted = {_CKA_TOKEN: b"\1"}
     try:
         for name, value in _searchable(names).items():
-            wanted[_NAMES[name]] = struct.pack("L", value) if name == "class" else bytes.fromhex(value)
+            wanted[_SEARCHABLE[name]] = _search_value(name, value)
     except (KeyError, TypeError, ValueError, struct.error) as error:
         raise Refused("CKR_ARGUMENTS_BAD", f"invalid attributes: {error!r}") from error
     return wanted
+
+
+def _search_value(name: str, value: Any) -> bytes:  # noqa: ANN401 - JSON
+    if name in ("class", "key_type"):
+        return struct.pack("L", value)
+    if name == "unwrap":
+        return struct.pack("?", value)
+    return bytes.fromhex(value)
 
 
 def has_names(key: Mapping[str, Any] | None, names: Mapping[str, Any]) -> bool:

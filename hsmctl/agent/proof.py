@@ -37,10 +37,11 @@ def prove(
     """Yield every token object as `inventory` lists it, with its proof.
 
     Arguments: `nonce`, 32 bytes; `only`, the names of the keys that may be used, null for all; `per_second`, the
-    maximum number of keys used in a second, at least one, null for no limit.
+    maximum number of keys used in a second, at least one, null for no limit; `among`, the names of the only
+    objects to read, null for all.
     """
     prover = _Prover(module, session, args, sleep)
-    handles = module.find(session)
+    handles = module.find(session) if args.get("among") is None else _find_named(module, session, args["among"])
     size = 1 if prover.pause else BATCH
     for start in range(0, len(handles), size):
         yield prover.proved(handles[start : start + size])
@@ -48,6 +49,20 @@ def prove(
 
 LISTINGS: Mapping[str, Listing] = {"prove": prove}
 """By request name."""
+
+
+def _find_named(module: Module, session: ModuleSession, names: Sequence[Name]) -> list[int]:
+    """Search for token objects. A library may refuse an empty id or label, so those are left out."""
+    handles = []
+    for object_class, key_id, label in names:
+        attributes = {
+            0x000: bytes(_WORD(object_class)),  # CKA_CLASS
+            0x001: b"\1",  # CKA_TOKEN
+            0x003: bytes.fromhex(label),  # CKA_LABEL
+            0x102: bytes.fromhex(key_id),  # CKA_ID
+        }
+        handles += module.direct.find(session.handle, {code: value for code, value in attributes.items() if value})
+    return list(dict.fromkeys(handles))
 
 
 def challenge(nonce: bytes, name: Name) -> bytes:

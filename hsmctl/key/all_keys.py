@@ -47,6 +47,10 @@ class AllKeyListings(Service):
         Raises:
             HsmctlError: no user's keys could be listed.
         """
+        with self.use(Keys).one_console(replicas):
+            return self._list(replicas, seconds=seconds, may_prompt=may_prompt)
+
+    def _list(self, replicas: Sequence[Replica], *, seconds: float, may_prompt: bool) -> AllKeys:
         if not replicas or not all(replica.cluster_id for replica in replicas):
             listing = self.use(Keys).list(replicas, seconds=seconds, skip_unreadable=True)
             if not listing.replica.cluster_id:

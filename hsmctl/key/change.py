@@ -64,9 +64,11 @@ from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import Finding
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import Key, ObjectClass, text
-from hsmctl.token.rules.key_name import label_naming
+from hsmctl.token.rules.key_data import Template
+from hsmctl.token.rules.key_name import KeyName, label_naming
 from hsmctl.token.rules.key_pairs import group_pairs, other_halves
 from hsmctl.token.rules.key_purpose import HALVES, USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
@@ -87,6 +89,8 @@ class ChangeScope:
     cluster_id: str | None
     account: str
     region: str
+    names: Sequence[KeyName] = ()
+    """The keys to search for, with what belongs to them. Without names, the choice is made among all keys."""
     backups: tuple[Backup, ...] = ()
     retention_days: int | None = None
     bundle: str = ""
@@ -107,7 +111,7 @@ class ChosenKeys(NamedTuple):
     """The replica that answered."""
     token: ChangedToken
     keys: tuple[Key, ...]
-    """All objects on it."""
+    """The objects that the scope names and those related to them; or all."""
     chosen: tuple[Key, ...]
     """The chosen objects."""
 
@@ -121,7 +125,7 @@ class KeyChange(Service):
         Raises:
             Conflict: No key was chosen, or one is the only key that can unwrap.
         """
-        replica, token, keys, chosen = self.chosen(scope, choose, seconds)
+        replica, token, keys, chosen = self.chosen(scope, choose, seconds, _find_other_unwrapper)
         to_delete = set(chosen)
         other_unwrappers = [key for key in keys if key not in to_delete and "unwrap" in key.attributes][:1]
         for key in chosen:
@@ -237,7 +241,8 @@ class KeyChange(Service):
         """
         if wanted.keys() != {"label"}:  # CloudHSM's library does rename certificates
             self._check_changeable(scope)
-        replica, token, keys, chosen = self.chosen(scope, choose, seconds)
+        new_names: list[Template] = [{name: wanted[name]} for name in ("label", "id") if name in wanted]
+        replica, token, keys, chosen = self.chosen(scope, choose, seconds, lambda search: search.find_each(new_names))
         if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in chosen):
             self._check_changeable(scope)
         if isinstance(key_id := wanted.get("id"), bytes):
@@ -337,18 +342,30 @@ class KeyChange(Service):
         """Return how to check again, before a deletion starts, whether the cluster is on hold."""
         return {SafetyCheck.HOLD: lambda before, _: self._not_on_hold(_HoldInputs.of(before.inputs).cluster_id)}
 
-    def chosen(self, scope: ChangeScope, choose: ChooseKeys, seconds: float) -> ChosenKeys:
-        """Return the chosen objects on the first replica that answers."""
+    def chosen(
+        self,
+        scope: ChangeScope,
+        choose: ChooseKeys,
+        seconds: float,
+        find_more: Callable[[KeySearch], object] | None = None,
+    ) -> ChosenKeys:
+        """Return the chosen objects on the first replica that answers; `find_more` adds what the plan's checks need."""
+
+        def collect(search: KeySearch) -> tuple[Key, ...]:
+            search.find_candidates(scope.names)
+            if find_more:
+                find_more(search)
+            return search.keys
 
         def look(replica: Replica, token: Token) -> ChosenKeys:
-            keys = token.inventory().keys
+            keys = collect(KeySearch.on(token))
             identity = permanent_identity(replica, token)
             inputs = self.use(PlannedTokens).inputs(replica, token)
             changed_token = ChangedToken(name=replica.name, identity=identity, inputs=inputs)
             return ChosenKeys(replica, changed_token, keys, ())
 
         if scope.replicas[0].is_cli_only:
-            listed = self._listed_by_cli(scope.replicas[0], seconds)
+            listed = self._listed_by_cli(scope.replicas[0], collect, seconds)
         else:
             listed = self.connection.token_opener.look(scope.replicas, seconds, look)
         chosen = tuple(choose(listed.keys))
@@ -358,10 +375,13 @@ class KeyChange(Service):
         check_no_backing_key(chosen)
         return listed._replace(chosen=chosen)
 
-    def _listed_by_cli(self, replica: Replica, seconds: float) -> ChosenKeys:
+    def _listed_by_cli(
+        self, replica: Replica, collect: Callable[[KeySearch], tuple[Key, ...]], seconds: float
+    ) -> ChosenKeys:
         inputs = self.use(PlannedTokens).cli_inputs(replica)
         changed_token = ChangedToken(name=replica.name, identity=replica.cluster_id, inputs=inputs)
-        return ChosenKeys(replica, changed_token, self.use(ClusterKeys).listed(replica, seconds), ())
+        with self.use(ClusterKeys).source(replica, seconds) as source:
+            return ChosenKeys(replica, changed_token, collect(KeySearch(source)), ())
 
     def _on_no_other(self, scope: ChangeScope, replica: Replica, chosen: Sequence[Key], seconds: float) -> set[Key]:
         """Return the keys that only this replica is known to have; of a cluster that is seen as one token, none."""
@@ -369,13 +389,17 @@ class KeyChange(Service):
         if scope.cluster_id and not others:
             return set()
         unseen = {key.identity for key in chosen}
+
+        def find_copies(_: Replica, token: Token) -> Sequence[Key]:
+            return KeySearch.on(token).find_identities(unseen)
+
         for other in others:
             try:
-                inventory = self.connection.token_opener.look([other], seconds / 4, lambda _, token: token.inventory())
+                copies = self.connection.token_opener.look([other], seconds / 4, find_copies)
             except HsmctlError as error:
                 _logger.warning("could not check whether %s has a copy: %s", other.name, error)
                 return set()
-            unseen -= {key.identity for key in inventory.keys}
+            unseen -= {key.identity for key in copies}
             if not unseen:
                 break
         return {key for key in chosen if key.identity in unseen}
@@ -545,6 +569,11 @@ def check_can_rename_to(replica: Replica, label: bytes) -> None:
     """Raise UsageError if cloudhsm-cli, which renames the keys of a cluster, cannot be given this label."""
     if replica.cluster_id:
         cli_label(label)
+
+
+def _find_other_unwrapper(search: KeySearch) -> None:
+    if any("unwrap" in key.attributes for key in search.keys):
+        search.find_one_more("unwrap")
 
 
 def _same_on(token: Token, key: Key) -> Key | None:

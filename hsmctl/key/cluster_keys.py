@@ -20,10 +20,12 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
+from hsmctl.key.reported_search import ReportedSource
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_about, reports_of
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.key_search import MOST_SEARCHES
 from hsmctl.token.rules.key import Key, Material, MaterialKind, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
@@ -37,7 +39,6 @@ QUORUM_REFUSALS = ("CKR_FUNCTION_FAILED", "CKR_FUNCTION_REJECTED", "CKR_ACTION_P
 """UNCONFIRMED: AWS does not document what its library returns for a key that needs approvals."""
 _GUARDED = (ObjectClass.SECRET, ObjectClass.PRIVATE)
 _KEYS = (*_GUARDED, ObjectClass.PUBLIC)
-_MOST_ASKED_SINGLY = 4
 
 
 class ClusterKeys(Service):
@@ -54,9 +55,11 @@ class ClusterKeys(Service):
         ):
             yield console, session
 
-    def listed(self, replica: Replica, seconds: float) -> tuple[Key, ...]:
-        """Return the token keys of a cluster without a token, as cloudhsm-cli lists them."""
-        return tuple(key for key, _ in self.listed_with_reports(replica, seconds))
+    @contextmanager
+    def source(self, replica: Replica, seconds: float) -> Iterator[ReportedSource]:
+        """Log in to search the keys of a cluster without a token."""
+        with self.session(replica, seconds) as (_console, session):
+            yield ReportedSource(session)
 
     def listed_with_reports(self, replica: Replica, seconds: float) -> list[tuple[Key, ReportedKey]]:
         """List the token keys of a cluster through cloudhsm-cli, each with its report."""
@@ -120,7 +123,7 @@ def by_reference(session: CliSession, reference: str) -> ReportedKey:
 
 def reports_for(session: CliSession, keys: Sequence[Key]) -> Reports:
     """Return the reports that may be about these keys; many keys are read in one listing."""
-    if len(keys) > _MOST_ASKED_SINGLY:
+    if len(keys) > MOST_SEARCHES:
         return reports_of(session.keys()[0])
     return {key.identity: reported_keys(session, key.identity) for key in keys if key.identity.object_class in _KEYS}
 

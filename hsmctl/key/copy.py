@@ -53,9 +53,11 @@ from hsmctl.key.rules.copy_rules import (
 from hsmctl.key.rules.rights import as_words, restrictions_of
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch, pair_of
 from hsmctl.token.rules.algorithms import ORDER_BYTES
-from hsmctl.token.rules.key import CLASS_NUMBERS, Key, ProofKind
+from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, ObjectClass, ProofKind
 from hsmctl.token.rules.key_data import Value
+from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_pairs import other_halves
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import uri_of
@@ -96,19 +98,25 @@ class KeyCopy(Service):
     """Plans and runs copies."""
 
     def plan(
-        self, source: CopyEnd, target: CopyEnd, choose: Callable[[Sequence[Key]], Sequence[Key]], account: str
+        self,
+        source: CopyEnd,
+        target: CopyEnd,
+        names: Sequence[KeyName],
+        choose: Callable[[Sequence[Key]], Sequence[Key]],
+        account: str,
     ) -> Plan:
-        """Plan to copy keys and the public keys that belong to them.
+        """Plan to copy keys and the public keys that belong to them. Without `names`, `choose` gets all keys.
 
         Raises:
             Conflict: No key was chosen.
         """
-        (source_content, source_inputs) = self._read_end(source, "from")
-        (target_content, target_inputs) = self._read_end(target, "to")
+        source_content, source_inputs = self._read_end(source, "from", lambda search: search.find_candidates(names))
         chosen = tuple(choose(source_content.keys))
         if not chosen:
             raise Conflict("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
         objects = (*chosen, *public_keys_of(chosen, source_content.keys))
+        identities = [key.identity for key in objects]
+        target_content, target_inputs = self._read_end(target, "to", lambda search: search.find_identities(identities))
         name = plan_names(source_content.keys)
         noun = "objects" if len(objects) > 1 else "object"
         return Plan(
@@ -131,7 +139,7 @@ class KeyCopy(Service):
                 *check_copyable(objects, source_content.keys, source),
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).for_replica(target.replica)),
                 *check_keys(objects, target_content.keys, source),
-                *self.use(KeyLabels).preconditions(target.replica, [key.identity for key in objects]),
+                *self.use(KeyLabels).preconditions(target.replica, identities),
             ),
             warnings=tuple(
                 f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
@@ -148,11 +156,16 @@ class KeyCopy(Service):
     def _transport(self) -> TransportKeys:
         return self.use(TransportKeys)
 
-    def _read_end(self, end: CopyEnd, name: str) -> tuple[TokenContent, dict[str, str]]:
-        """Return the content of a token, and the inputs that identify it."""
+    def _read_end(
+        self, end: CopyEnd, name: str, find: Callable[[KeySearch], object]
+    ) -> tuple[TokenContent, dict[str, str]]:
+        """Return the facts of a token with the keys that `find` collects, and the inputs that identify it."""
 
         def look(replica: Replica, token: Token) -> tuple[TokenContent, dict[str, str]]:
-            content = TokenContent(facts=token.objects.describe(), keys=token.inventory().keys)
+            facts = token.objects.describe()
+            search = KeySearch.on(token)
+            find(search)
+            content = TokenContent(facts=facts, keys=search.keys)
             return content, self.use(PlannedTokens).inputs(replica, token, name)
 
         return self.connection.token_opener.look([end.replica], _SECONDS, look)
@@ -305,7 +318,8 @@ class KeyCopy(Service):
         readings = []
         for end in ("from", "to"):
             with self._open_token(step, end) as (replica, token):
-                readings.append(Reading(replica, Ok(only_related(token.prove(nonce, {original.identity}), original))))
+                proved = token.prove(nonce, {original.identity}, among=_with_public_keys(token, original))
+                readings.append(Reading(replica, Ok(only_related(proved, original))))
         verifier = SignatureVerifier()
         source, target = (
             proof_in(reading, original)
@@ -318,6 +332,15 @@ class KeyCopy(Service):
 
     def _open_token(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
         return self.use(PlannedTokens).opened(step.inputs, TokenInputs.at(step.inputs, end).cluster, _SECONDS, end)
+
+
+def _with_public_keys(token: Token, key: Key) -> set[Identity]:
+    """Return the names of a key or its copy on this token, and of the public keys that can verify its signature."""
+    identities = {key.identity}
+    if key.identity.object_class is ObjectClass.PRIVATE:
+        for private in token.objects.find(_search_attributes(key)):
+            identities.update(public.identity for public in pair_of(token, private).public)
+    return identities
 
 
 def _with_proof(results: StepResults, key: Key, comparison: _Comparison) -> StepResults:

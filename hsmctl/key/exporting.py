@@ -16,9 +16,9 @@ from hsmctl.key.key_pairs import public_key_of
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.sync.key_coverage import reported_keys
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import pair_of
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
@@ -135,5 +135,5 @@ def _signs(token: Token, key: Key) -> bool:
     """Return whether a key is for signatures. A disabled key counts as that: its signatures are still verified."""
     uses = key.attributes.intersection(USES)
     if not uses:  # the public key of a pair for key agreement has none
-        uses = group_of(key, token.inventory().keys).key.attributes.intersection(USES)
+        uses = pair_of(token, key).key.attributes.intersection(USES)
     return not uses or not uses.isdisjoint(("sign", "verify"))

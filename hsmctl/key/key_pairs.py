@@ -21,6 +21,7 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import load_public_key, public_values, signed_by
 from hsmctl.key.refusals import explained_use, weak_hash_named
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch, pair_of
 from hsmctl.token.rules.algorithms import fitting_hash, signature_input, signing_method
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Sign
@@ -108,8 +109,13 @@ def find_renamed(token: Token, private: Key, public_key: bytes) -> Key | None:
     """Find a private key under its present label, without using it. Return None if no key or several may be it."""
     fingerprint = token_fingerprint(public_key)
     is_recognizable = private.identity.key_id or private.material
+    search = KeySearch.on(token)
+    if private.identity.key_id:
+        search.find_each([{"id": private.identity.key_id}])
+    else:
+        search.find_halves(private.key_type)
     candidates = []
-    for pair in group_pairs(token.inventory().keys):
+    for pair in group_pairs(search.keys):
         with_old_label = pair.key.identity._replace(label=private.identity.label)
         is_alike = (with_old_label, pair.key.material) == (private.identity, private.material)
         if is_alike and (is_recognizable or fingerprint in public_fingerprints(pair)):
@@ -144,8 +150,11 @@ def _all_shown(token: Token, keys: Sequence[Key]) -> list[bytes]:
 def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
     """Yield the objects that may hold a private key's public key, the likely ones first."""
     yield from named_alike(token, key)
-    groups = group_pairs(token.inventory().keys)
-    yield from (public for group in groups if group.key == key for public in group.public)
+    search = KeySearch.on(token)
+    search.find_related([key])
+    yield from group_of(key, search.keys).public
+    search.find_halves(key.key_type)
+    groups = group_pairs(search.keys)
     unpaired = (group.key for group in groups if group.key.identity.object_class is ObjectClass.PUBLIC)
     unproved = (public for group in groups if group.joined_by is JoinedBy.LABEL for public in group.public)
     yield from (public for public in chain(unpaired, unproved) if may_be_pair(key, public))
@@ -153,7 +162,7 @@ def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
 
 def reported_public_key(token: Token, key: Key) -> bytes:
     """Return the public key that the token's own values join to a key that cannot sign."""
-    _, public, joined_by = group_of(key, token.inventory().keys)
+    _, public, joined_by = pair_of(token, key)
     is_sure = len(public) == 1 and joined_by in (JoinedBy.PUBLIC_VALUE, JoinedBy.CHECK_VALUE)
     if is_sure:
         return shown_public_key(token, public[0])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
@@ -11,6 +12,7 @@ from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.sharing import reported_identity
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key_name import KeyName, NoSuchKey
 from hsmctl.token.rules.pkcs11_uri import Uri, fingerprints_for_uris
 from hsmctl.token.rules.replica import Replica
@@ -28,14 +30,10 @@ class KeyReferences(Service):
         """
         if not name.reference or not replicas or not replicas[0].cluster_id:
             return name
-        if replicas[0].is_cli_only:
-            replica = replicas[0]
-            keys = self.use(ClusterKeys).listed(replica, seconds)
-        else:
-            listing = self.use(Keys).list_or_ask_cli(replicas, seconds=seconds)
-            replica = listing.replica
-            keys = listing.inventory.keys
-        if any(map(name.fits, keys)):
+        return self.use(Keys).search(replicas, partial(self._resolve, name, seconds), seconds=seconds)
+
+    def _resolve(self, name: KeyName, seconds: float, replica: Replica, search: KeySearch) -> KeyName:
+        if search.find_named([name]):
             return name
         try:
             with self.use(ClusterKeys).session(replica, seconds) as (_, session):
@@ -48,7 +46,7 @@ class KeyReferences(Service):
             why = f"no key with this key-reference or label is visible to this user on {replica.cluster_id}"
             hint = Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
             raise NoSuchKey(f"no key {name.text}", why, hint, name=name)
-        namesakes = [key for key in keys if key.identity == identity]
+        namesakes = search.find_identities([identity])
         if not namesakes and reported[0].coverage == INCONSISTENT:
             why = f"it is {identity}, which is not on every HSM"
             check = Command("sync check", cluster=replica.cluster_id, options={"--via": "login"})

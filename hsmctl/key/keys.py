@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, closing
+from contextlib import AbstractContextManager, ExitStack, closing, nullcontext, suppress
 from dataclasses import dataclass, field
+from functools import partial
+from typing import TypeVar
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
@@ -20,12 +22,15 @@ from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.sync.key_coverage import Coverage, CoverageWatch, KeyCoverage
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.token_opener import no_hsm_error, time_share
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,6 +115,24 @@ class Keys(Service):
             inventory = Inventory(keys=keys, taken_at=self.clock.now(), user=self.connection.login(replica).user)
             return Listing(replica=replica, inventory=inventory, no_library=no_library, reports=reports)
 
+    def one_console(self, replicas: Sequence[Replica]) -> AbstractContextManager[None]:
+        """Let the check before the library's login, and what is asked afterwards, use one start of cloudhsm-cli."""
+        cluster_id = replicas[0].cluster_id if replicas else ""
+        if cluster_id and self.connection.host_names(cluster_id):
+            return self.connection.console.shared(cluster_id)
+        return nullcontext()
+
+    def search(self, replicas: Sequence[Replica], work: Callable[[Replica, KeySearch], T], *, seconds: float) -> T:
+        """Run searches on the first replica that answers; without a PKCS#11 library, with cloudhsm-cli."""
+        if not replicas[0].is_cli_only:
+            with suppress(NoLibrary):
+                opener = self.connection.token_opener
+                return opener.look(replicas, seconds, lambda replica, token: work(replica, KeySearch.on(token)))
+        from hsmctl.key.cluster_keys import ClusterKeys  # slow to import, and rarely needed
+
+        with self.use(ClusterKeys).source(replicas[0], seconds) as source:
+            return work(replicas[0], KeySearch(source))
+
     def generate(
         self,
         replicas: Sequence[Replica],
@@ -148,7 +171,7 @@ class Keys(Service):
             seen_on: tuple[str, ...] = (first.name,)
             try:
                 coverage = watch.ask([key.identity for key in keys], deadline)
-                listed = _try_listing(first, token)
+                listed = _try_finding(first, token, keys)
                 conversation.close()  # another token may wait for its SoftHSM folder
                 created = self._wait_until_listed(keys, replicas, listed, coverage, deadline)
                 seen_on = created.seen_on
@@ -169,12 +192,12 @@ class Keys(Service):
         Each ACTIVE HSM may have the label. Where they are not read singly, cloudhsm-cli asks them.
         """
         first, *others = replicas
-        _check_name_is_free(spec, token.inventory(), first)
+        _check_name_is_free(spec, _find_namesakes(spec, KeySearch.on(token)), first)
         errors = []
         single_hsms = [other for other in others if other.is_single_hsm and not other.absent]
-        for reading in self._readings(single_hsms, seconds):
+        for reading in self._search_each(single_hsms, partial(_find_namesakes, spec), seconds):
             if isinstance(reading.outcome, Ok):
-                _check_name_is_free(spec, reading.outcome.value, reading.replica)
+                _check_name_is_free(spec, reading.outcome.value.keys, reading.replica)
             else:
                 errors.append(reading.outcome.error)
         for error in errors:
@@ -185,12 +208,14 @@ class Keys(Service):
         else:
             self.use(KeyLabels).check(first, new_identities(spec), watch.session)
 
-    def _readings(self, replicas: Sequence[Replica], seconds: float) -> Iterable[Reading]:
+    def _search_each(
+        self, replicas: Sequence[Replica], find: Callable[[KeySearch], Sequence[Key]], seconds: float
+    ) -> Iterable[Reading]:
         if not replicas:
             return ()
         from hsmctl.sync.replica_check import ReplicaChecks  # it loads the comparison, which one token does not need
 
-        return self.use(ReplicaChecks).readings(replicas, seconds=seconds)
+        return self.use(ReplicaChecks).search(replicas, find, seconds=seconds)
 
     def _make(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
         """Create the objects, and record in the journal whether they exist or whether that is unknown."""
@@ -221,50 +246,60 @@ class Keys(Service):
         self,
         keys: tuple[Key, ...],
         replicas: Sequence[Replica],
-        listed: Mapping[str, Inventory],
+        listed: Mapping[str, Sequence[Key]],
         coverage: Callable[[], Coverage | None],
         deadline: float,
     ) -> CreatedKeys:
         """Wait until the replicas list new objects; `listed` has, by name, what some have listed since then."""
         wanted = {(key.identity, key.material) for key in keys}
-        inventories = dict(listed)
+        keys_by_replica = dict(listed)
 
         def lacks_keys(replica: Replica) -> bool:
-            inventory = inventories.get(replica.name)
-            return inventory is None or not wanted <= {(key.identity, key.material) for key in inventory.keys}
+            return not wanted <= {(key.identity, key.material) for key in keys_by_replica.get(replica.name, ())}
 
         waiting = [*filter(lacks_keys, replicas)]
         while True:
-            for reading in self._readings(waiting, max(0.5, deadline - self.clock.monotonic())):
+            seconds = max(0.5, deadline - self.clock.monotonic())
+            for reading in self._search_each(waiting, partial(_find_again, keys), seconds):
                 if isinstance(reading.outcome, Ok):
-                    inventories[reading.replica.name] = reading.outcome.value
+                    keys_by_replica[reading.replica.name] = reading.outcome.value.keys
             waiting = [*filter(lacks_keys, waiting)]
             if not waiting or self.clock.monotonic() >= deadline:
                 break
             self.clock.sleep(0.2)
-        all_keys = next((inventory.keys for inventory in inventories.values()), ())
+        namesakes = next(iter(keys_by_replica.values()), ())
         return CreatedKeys(
             keys=keys,
             made_on=replicas[0].name,
             seen_on=tuple(replica.name for replica in replicas if replica not in waiting),
             missing_on=tuple(replica.name for replica in waiting),
-            fingerprints=fingerprints_for_uris(all_keys),
+            fingerprints=fingerprints_for_uris(namesakes),
             coverage=coverage(),
         )
 
 
-def _try_listing(replica: Replica, token: Token) -> dict[str, Inventory]:
-    """Return what an open token lists, by its name; nothing if that fails, so that it is opened again."""
+def _find_again(keys: Sequence[Key], search: KeySearch) -> Sequence[Key]:
+    return search.find_identities(key.identity for key in keys)
+
+
+def _find_namesakes(spec: KeySpec, search: KeySearch) -> Sequence[Key]:
+    """Return the objects that have a label or the id of a new key."""
+    names = [*(("label", identity.label) for identity in new_identities(spec)), ("id", spec.key_id)]
+    return search.find_each({name: value} for name, value in names)
+
+
+def _try_finding(replica: Replica, token: Token, keys: Sequence[Key]) -> dict[str, Sequence[Key]]:
+    """Return what an open token has of new keys, by its name; nothing if that fails, so that it is opened again."""
     try:
-        return {replica.name: token.inventory()}
+        return {replica.name: _find_again(keys, KeySearch.on(token))}
     except (DeviceError, Unreachable):
         return {}
 
 
-def _check_name_is_free(spec: KeySpec, inventory: Inventory, replica: Replica) -> None:
+def _check_name_is_free(spec: KeySpec, keys: Sequence[Key], replica: Replica) -> None:
     """Reject a label or id that is in use: PKCS#11 would create a second key that cannot be told apart."""
     labels = {identity.label for identity in new_identities(spec)}
-    for key in inventory.keys:
+    for key in keys:
         if key.identity.label in labels:
             name = f"label {text(key.identity.label)!r}"
         elif key.identity.key_id == spec.key_id:

@@ -6,7 +6,7 @@ keys, as an admin for users and for keys of others. Every step skips what the cl
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -30,12 +30,15 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
 from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.labels import keys_with_labels
+from hsmctl.key.reported_search import ReportedSource
 from hsmctl.key.rules import replication as rules
 from hsmctl.key.rules.labels import labels_of_uneven_keys
 from hsmctl.key.rules.replication import ClusterContent, key_name
 from hsmctl.key.rules.sharing import reports_of
+from hsmctl.token.key_search import MOST_SEARCHES, KeySearch
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
@@ -78,11 +81,19 @@ class Replication(Inputs):
     """The labels of these keys, in hex."""
 
 
+_ReadKeys = Callable[["CliSession", str], Sequence[ReportedKey]]
+"""Reads keys in a session of the cluster with this id."""
+
+
 class KeyReplication(Service):
     """Plans and runs replications to a clone."""
 
-    def plan(self, route: Replication, choose: Callable[[Sequence[Key]], Sequence[Key]] | None) -> Plan:
+    def plan(
+        self, route: Replication, choose: Callable[[Sequence[Key]], Sequence[Key]] | None, names: Sequence[KeyName] = ()
+    ) -> Plan:
         """Plan to replicate the chosen keys. Without a choice: all that the clone lacks and that can be replicated.
+
+        With `names`, only these keys and those related to them are read from both clusters.
 
         Raises:
             UsageError: Both clusters are one.
@@ -92,8 +103,12 @@ class KeyReplication(Service):
             raise UsageError(
                 "cannot replicate", f"--from and --to both mean {route.source}", Command("cluster list", cluster=None)
             )
-        source = self._content(route, route.source)
-        clone = self._content(route, route.clone)
+        source = self._content(route, route.source, partial(_read_named, names))
+        read_clone: _ReadKeys = _read_all
+        if names:
+            labels = {key.label.encode(errors="surrogateescape") for key in source.keys.values()}
+            read_clone = partial(_read_some, tuple(source.keys), labels)
+        clone = self._content(route, route.clone, read_clone)
         user = self._login(route, route.source).user.lower()
         visible = list(source.keys.values())
         chosen = visible
@@ -194,7 +209,8 @@ class KeyReplication(Service):
             on_clone = {key.reference: key for name in route.items for key in session.keys({"key-reference": name})[0]}
             namesakes = keys_with_labels(session, {*map(bytes.fromhex, route.labels or ())})
         if any(key.coverage != FULL and key.reference not in route.items for key in namesakes):
-            source = self._content(route, route.source)
+            references = (*route.items, *(key.reference for key in namesakes))
+            source = self._content(route, route.source, partial(_read_some, references, ()))
             keys = [source.keys[name] for name in route.items if name in source.keys]
             for failure in self._label_failures(route, keys, source, namesakes):
                 failure.check()
@@ -206,15 +222,16 @@ class KeyReplication(Service):
         return {}
 
     def _compare(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        """List both clusters again.
+        """Read the replicated keys from both clusters again.
 
         Raises:
             Partial: A key is not on every HSM of the clone as it is on the source.
         """
         route = Replication.of(step.inputs)
         yield "listing the keys of both clusters"
-        source = self._content(route, route.source)
-        clone = self._content(route, route.clone)
+        read_items = partial(_read_some, route.items, ())
+        source = self._content(route, route.source, read_items)
+        clone = self._content(route, route.clone, read_items)
         rules.check_reached(clone).check()
         keys = [source.keys[name] for name in route.items if name in source.keys]
         if wrong := [key_name(key) for key in keys if not rules.is_replicated(key, clone)]:
@@ -233,7 +250,7 @@ class KeyReplication(Service):
             results["next"] = Command("sync diff", route.source, route.clone, cluster=None)
         return results
 
-    def _content(self, route: Replication, cluster_id: str) -> ClusterContent:
+    def _content(self, route: Replication, cluster_id: str, read_keys: _ReadKeys) -> ClusterContent:
         cluster = self.account.anywhere(cluster_id)
         login = self._login(route, cluster_id)
         with self._console(route, cluster_id) as console:
@@ -241,13 +258,7 @@ class KeyReplication(Service):
             keys: Sequence[ReportedKey] = ()
             if cluster_id == route.source or login.user.lower() in users:
                 with console.login(login, Role.CRYPTO_USER) as session:
-                    keys, total = session.keys()
-                if total is not None and total > len(keys):
-                    raise Conflict(
-                        f"cannot list {cluster_id}",
-                        "its keys have changed since the plan was made",
-                        "run the command again",
-                    )
+                    keys = read_keys(session, cluster_id)
             return ClusterContent(
                 cluster=cluster,
                 host=console.host,
@@ -323,6 +334,33 @@ def _left_out(blocked: Mapping[str, Precondition], source: ClusterContent, user:
         unseen = f"private and secret keys of {some(others)} are not visible unless shared with {user}"
         warnings.append(f"{unseen}; repeat with --crypto-user {others[0]}")
     return warnings
+
+
+def _read_all(session: CliSession, cluster_id: str) -> Sequence[ReportedKey]:
+    keys, total = session.keys()
+    if total is not None and total > len(keys):
+        why = "its keys have changed since the plan was made"
+        raise Conflict(f"cannot list {cluster_id}", why, "run the command again")
+    return keys
+
+
+def _read_named(names: Sequence[KeyName], session: CliSession, cluster_id: str) -> Sequence[ReportedKey]:
+    """Read the named keys and those related to them; without names, all."""
+    if not names:
+        return _read_all(session, cluster_id)
+    source = ReportedSource(session)
+    KeySearch(source).find_candidates(names)
+    return list(source.reports.values())
+
+
+def _read_some(
+    references: Collection[str], labels: Collection[bytes], session: CliSession, cluster_id: str
+) -> Sequence[ReportedKey]:
+    """Read at least the keys with these key-references or labels."""
+    if len(references) > MOST_SEARCHES:
+        return _read_all(session, cluster_id)
+    keys = [key for reference in references for key in session.keys({"key-reference": reference})[0]]
+    return [*keys, *keys_with_labels(session, set(filter(None, labels)))]
 
 
 def _steps(

@@ -85,7 +85,8 @@ class ReplicationCheck(Service):
         of_cluster = [replica for replica in replicas if replica.cluster_id == cluster_id]
         others = [replica for replica in as_crypto_user(of_cluster, first.user) if replica != first]
         yield f"checking {', '.join(replica.name for replica in (first, *others))}"
-        keys = _find_keys(inputs.identities, service.list([first], seconds=_SECONDS).inventory.keys, first)
+        listed = service.search([first], lambda _, search: search.find_identities(inputs.identities), seconds=_SECONDS)
+        keys = _find_keys(inputs.identities, listed, first)
         created = service.wait_for_replicas(keys, (first, *others), seconds=_SECONDS)
         if created.missing_on:
             what = f"not every HSM of {cluster_id} lists the copied keys"

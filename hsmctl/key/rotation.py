@@ -55,6 +55,7 @@ from hsmctl.key.rules.share_checks import ShareInputs, user_check
 from hsmctl.key.share import KeyShare, only_report
 from hsmctl.key.shared_labels import SharedLabels
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import pair_of, related_keys
 from hsmctl.token.rules.key import LONGEST_LABEL, PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName, label_naming
 from hsmctl.token.rules.key_pairs import group_of
@@ -163,7 +164,7 @@ class KeyRotation(Service):
 
         def look(replica: Replica, token: Token) -> tuple[dict[Key, bytes], list[Precondition]]:
             key = find_one(token, name, _ROTATABLE, replica.name)
-            retired = _retired_labels(key, token.inventory().keys, old_label.encode(errors="surrogateescape"))
+            retired = _retired_labels(key, related_keys(token, key), old_label.encode(errors="surrogateescape"))
             return retired, _free_labels(replica, token, retired.values(), "--rename-old")
 
         retired, free = self.connection.token_opener.look(scope.replicas, seconds, look)
@@ -224,7 +225,8 @@ class KeyRotation(Service):
         def choose(keys: Sequence[Key]) -> list[Key]:
             return [key for key in keys if retired.get(key) == label]
 
-        return self.use(KeyChange).plan_set(scope, choose, {"label": label}, seconds=seconds)
+        names = [KeyName.parse(uri_of(key.identity)) for key in retired]
+        return self.use(KeyChange).plan_set(replace(scope, names=names), choose, {"label": label}, seconds=seconds)
 
     def _plan_disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
         def choose(keys: Sequence[Key]) -> list[Key]:
@@ -324,7 +326,10 @@ class KeyRotation(Service):
             self._check_still_free(step, replica, token)
             bundle = ChangeInputs.of(step.inputs).bundle or ""
             cluster_id = replica.cluster_id or None
-            scope = ChangeScope(replicas=(replica,), cluster_id=cluster_id, account="", region="", bundle=bundle)
+            names = [KeyName.parse(uri_of(identity))]
+            scope = ChangeScope(
+                replicas=(replica,), cluster_id=cluster_id, account="", region="", names=names, bundle=bundle
+            )
         changes = self.use(KeyChange)
         plan = changes.plan_set(
             scope,
@@ -448,7 +453,7 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
     new_label = label.encode(errors="surrogateescape")
     halves: Sequence[Key] = ()
     if kind in PAIRED:
-        halves = group_of(key, token.inventory().keys).public
+        halves = pair_of(token, key).public
     public_label = b""
     if halves and halves[0].identity.label != key.identity.label:
         public_label = public_label_like(key.identity.label, halves[0].identity.label, new_label)

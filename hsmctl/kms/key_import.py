@@ -30,10 +30,10 @@ from hsmctl.kms.rules.importable import can_be_wrapped, check_expiry, key_spec, 
 from hsmctl.kms.rules.key import SYMMETRIC, KmsKey, KmsKeyState, KmsOrigin, NewKmsKey
 from hsmctl.kms.stores import repeat
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import pair_of
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
@@ -149,7 +149,7 @@ class KmsImport(Service):
         """An RSA private key shows its public key; for EC it is the only public key that is joined to it."""
         from hsmctl.key.io.key_files import KeyFormats
 
-        halves = group_of(key, token.inventory().keys).public if key.key_type == "EC" else ()
+        halves = pair_of(token, key).public if key.key_type == "EC" else ()
         shows = (key,) if key.key_type == "RSA" else halves
         if len(shows) == 1:
             return KeyFormats().public(shows[0], token.objects.values(shows[0]), "der")

@@ -160,7 +160,7 @@ class Scenarios(Service):
         if replica is None:
             raise Conflict(f"cannot create a key on {hsm}", "no cluster has this HSM", "hsmctl lab status")
         with connection.tokens.open(replica, connection.login(replica), self.clock.monotonic() + _KEY_SECONDS) as token:
-            if step.if_missing and any(key.identity.label == spec.label for key in token.inventory().keys):
+            if step.if_missing and token.objects.find({"label": spec.label}):
                 return f"{hsm} has the key {spec.label.decode()}"
             token.generate(spec)
         return f"created key {spec.label.decode()} on {hsm}"

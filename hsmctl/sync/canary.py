@@ -9,6 +9,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
@@ -17,8 +18,9 @@ from hsmctl.base.text_format import counted
 from hsmctl.connection import Service
 from hsmctl.sync.key_coverage import Coverage, KeyCoverage
 from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
-from hsmctl.token.rules.replica import Inventory, Replica
+from hsmctl.token.rules.replica import Reading, Replica
 
 MAX_KEYS = 3
 """The largest number of test keys in one run."""
@@ -135,8 +137,8 @@ class Canaries(Service):
             seconds_left = max(0.5, deadline - self.clock.monotonic())
             holders = {
                 reading.replica.name
-                for reading in self.use(ReplicaChecks).readings(replicas, seconds=seconds_left)
-                if isinstance(reading.outcome, Ok) and _matching(reading.outcome.value, identity)
+                for reading in self._search(replicas, identity, seconds_left)
+                if isinstance(reading.outcome, Ok) and reading.outcome.value.keys
             }
             missing = tuple(replica.name for replica in replicas if replica.name not in holders)
             if not missing or self.clock.monotonic() >= deadline:
@@ -175,23 +177,26 @@ class Canaries(Service):
             try:
                 halfway = (self.clock.monotonic() + end) / 2  # one that hangs leaves time for the others
                 with self.connection.tokens.open(replica, self.connection.login(replica), halfway) as token:
-                    for key in _matching(token.inventory(), identity):
+                    for key in _find_only(identity, KeySearch.on(token)):
                         existed = True
                         token.objects.destroy(key)
             except HsmctlError:
                 gone = False
         gone = gone and not any(
-            isinstance(reading.outcome, Failed) or _matching(reading.outcome.value, identity)
-            for reading in self.use(ReplicaChecks).readings(replicas, seconds=end - self.clock.monotonic())
+            isinstance(reading.outcome, Failed) or reading.outcome.value.keys
+            for reading in self._search(replicas, identity, end - self.clock.monotonic())
         )
         if gone:
             self.journal.append(_GONE, {"label": identity.label.hex(), "id": identity.key_id.hex()})
         return gone and existed
 
+    def _search(self, replicas: Sequence[Replica], identity: Identity, seconds: float) -> Iterator[Reading]:
+        return self.use(ReplicaChecks).search(replicas, partial(_find_only, identity), seconds=seconds)
 
-def _matching(inventory: Inventory, identity: Identity) -> list[Key]:
+
+def _find_only(identity: Identity, search: KeySearch) -> list[Key]:
     """The object with this identity, if there is exactly one."""
-    keys = [key for key in inventory.keys if key.identity == identity]
+    keys = search.find_identities([identity])
     return keys if len(keys) == 1 else []
 
 

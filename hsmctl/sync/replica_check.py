@@ -43,6 +43,7 @@ from hsmctl.sync.rules.replicas.confirmation import (
 )
 from hsmctl.sync.rules.replicas.user_keys import joined
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.proof import NONCE_BYTES, USED, USES_PER_SECOND, ProofPermission, refusals, refused, usable
@@ -98,6 +99,24 @@ class ReplicaChecks(Service):
         for replica, outcome in each(replicas, read, clock=self.clock, deadline=deadline):
             yield Reading(replica, outcome)
 
+    def search(
+        self, replicas: Sequence[Replica], find: Callable[[KeySearch], Sequence[Key]], *, seconds: float
+    ) -> Iterator[Reading]:
+        """Read the replicas as `readings` does, but only the objects that `find` returns."""
+        logins = self.logins(replicas)
+        deadline = self.clock.monotonic() + seconds
+
+        def search_on(replica: Replica) -> Inventory:
+            login = logins.get(replica.name)
+            if login is None:
+                raise _absent_error(replica)
+            with self.connection.tokens.open(replica, login, deadline) as token:
+                keys = tuple(find(KeySearch.on(token)))
+            return Inventory(keys=keys, taken_at=self.clock.now(), user=login.user)
+
+        for replica, outcome in each(replicas, search_on, clock=self.clock, deadline=deadline):
+            yield Reading(replica, outcome)
+
     def logins(self, replicas: Sequence[Replica]) -> Mapping[str, Login]:
         """The login for each replica that can be read, by its name.
 
@@ -121,7 +140,7 @@ class ReplicaChecks(Service):
             HsmctlError: why it could not be read.
         """
         if login is None:
-            raise Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))
+            raise _absent_error(replica)
         with self.connection.tokens.open(replica, login, deadline) as token:
             if nonce:
                 return self._prove(token, replica, login, nonce, deadline, seen)
@@ -369,3 +388,7 @@ class _Check:
         if isinstance(outcome, Ok) and isinstance(before, Ok):
             return Ok(with_proofs(outcome.value, before.value))
         return outcome
+
+
+def _absent_error(replica: Replica) -> Unreachable:
+    return Unreachable(replica.name, replica.absent, Command("hsm list", cluster=SAME_CLUSTER))

@@ -14,6 +14,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.token.io.agent_tokens import Token, Tokens
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose, needs_other_half
@@ -168,18 +169,19 @@ def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), w
     Raises:
         Conflict: No object matches, none has a usable class, or several match.
     """
-    keys = token.inventory().keys if name.uri.fingerprint else token.objects.find(name.template)
+    search = KeySearch.on(token)
+    named = search.find_named([name])
     if (
         ObjectClass.PRIVATE in classes
         and ObjectClass.CERTIFICATE not in classes
         and name.uri == Uri(label=name.uri.label)
     ):
-        unnamed = _keys_of_alias(token, keys)
+        unnamed = _keys_of_alias(token, named)
         if len(unnamed) == 1:
             return unnamed[0]
-    if needs_other_half(name, [key for key in keys if name.fits(key)], classes):
-        keys = token.inventory().keys
-    return choose(name, keys, classes, where)
+    if needs_other_half(name, named, classes):
+        search.find_related(named)
+    return choose(name, search.keys, classes, where)
 
 
 def _keys_of_alias(token: Token, found: Sequence[Key]) -> list[Key]:

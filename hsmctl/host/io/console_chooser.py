@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from contextvars import ContextVar
+from dataclasses import dataclass, field
 from functools import partial
 
 from hsmctl.aws.account import Account
@@ -15,6 +17,19 @@ from hsmctl.host.host_choice import HostChoice, HostSearch
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
 from hsmctl.host.io.trusted_ca import check_trusted_ca
 from hsmctl.host.rules.serving import NotServing, SkippedHost, not_served, serving
+
+
+@dataclass(slots=True)
+class _SharedConsole:
+    """A console that the first of several readers opens."""
+
+    resources: ExitStack
+    opening: threading.Lock = field(default_factory=threading.Lock)
+    console: CliConsole | None = None
+
+
+_SHARED: ContextVar[Mapping[str, _SharedConsole]] = ContextVar("shared_consoles")
+"""By cluster id. Threads that the work starts inherit it; other work, as in the terminal UI, does not."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +57,29 @@ class ConsoleChooser:
             Unreachable: no host answered or reached the HSMs, or it trusts another CA.
             Denied: a host key or an SSH login was refused, and no other host serves the cluster.
         """
+        shared = _SHARED.get({}).get(cluster_id)
+        if shared is None or host or config or skipped is not None:
+            with self._open(cluster_id, host, config, skipped) as console:
+                yield console
+            return
+        with shared.opening:
+            if shared.console is None:
+                shared.console = shared.resources.enter_context(self._open(cluster_id, None, "", None))
+        yield shared.console
+
+    @contextmanager
+    def shared(self, cluster_id: str) -> Iterator[None]:
+        """Let the reads in this context use one console, which saves the seconds that cloudhsm-cli needs to start."""
+        outer = _SHARED.get({})
+        with ExitStack() as resources:
+            before = _SHARED.set({cluster_id: _SharedConsole(resources), **outer})
+            resources.callback(_SHARED.reset, before)
+            yield
+
+    @contextmanager
+    def _open(
+        self, cluster_id: str, host: str | None, config: str, skipped: list[SkippedHost] | None
+    ) -> Iterator[CliConsole]:
         names = (host,) if host else self.host_names(cluster_id)
         if not names:
             raise Conflict(

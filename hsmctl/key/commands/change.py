@@ -339,7 +339,7 @@ def copy_keys(
         elif crypto_user:
             raise UsageError("cannot use --crypto-user", "neither token names a cluster", "leave it out")
         return selection.with_warnings(
-            session.connection.use(KeyCopy).plan(source_end, target_end, selection.pick, account)
+            session.connection.use(KeyCopy).plan(source_end, target_end, selection.names, selection.pick, account)
         )
 
     with choice.owner_named(), choice.quorum_explained():
@@ -606,13 +606,14 @@ def _scope(choice: TokenChoice, names: Sequence[KeyName], bundle: str = "") -> C
     replicas = _token_of_all(choice, names).whole_cluster()
     cluster_id = replicas[0].cluster_id or None
     if cluster_id is None:
-        return ChangeScope(replicas=replicas, cluster_id=None, account="", region="")
+        return ChangeScope(replicas=replicas, cluster_id=None, account="", region="", names=names)
     cluster = connection.account.cluster(cluster_id)
     return ChangeScope(
         replicas=replicas,
         cluster_id=cluster_id,
         account=connection.account.caller().account,
         region=connection.account.region,
+        names=names,
         backups=connection.use(Backups).usable(cluster_id),
         retention_days=cluster.backup_retention_days,
         bundle=_bundle_path(bundle),
@@ -646,7 +647,7 @@ def _replicate(
         )
         if selection is None:
             return connection.use(KeyReplication).plan(route, None)
-        return selection.with_warnings(connection.use(KeyReplication).plan(route, selection.pick))
+        return selection.with_warnings(connection.use(KeyReplication).plan(route, selection.pick, selection.names))
 
     def finish(finished_plan: Plan, events: Iterator[Event]) -> int:
         answer = completed(session, run_with_progress(session, events), finished_plan)

@@ -31,13 +31,13 @@ from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
 from hsmctl.token.rules.key_pairs import JoinedBy, group_of, group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Inventory, Replica
-from hsmctl.token.token_opener import find_one
 
 if TYPE_CHECKING:
     from hsmctl.key.commands.key_filter import KeyFilter
@@ -244,7 +244,9 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
     """
     typed = KeyName.parse(key)
     try:
-        replica, matched, document = _find_shown(choice, choice.key_name(key))
+        name = choice.key_name(key)
+        with session.connection.use(Keys).one_console(choice.replicas(name.uri)):
+            replica, matched, document = _find_shown(choice, name)
     except Conflict as error:
         replicas = choice.replicas(typed.uri)
         if replicas and (problems := _problems(session, replicas[0], typed.uri.label or b"", typed.reference)):
@@ -270,12 +272,11 @@ def _recall_or_warn(session: Session, read: Callable[[KeyProblems], tuple[str, .
 
 def _find_shown(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, KeyShown]:
     def look(replica: Replica, token: Token) -> tuple[Replica, Key, KeyShown]:
-        matched = _key_or_pair(token, name, replica.name)
+        search = KeySearch.on(token)
+        matched = _key_or_pair(search, name, replica.name)
         row = key_row(matched, choice.label(replica), name.uri.fingerprint)
         document = KeyShown(replica=replica.name, key=row, values=token.objects.values(matched))
-        if matched.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
-            document = _with_other_half(document, matched, token.inventory().keys)
-        return replica, matched, document
+        return replica, matched, _with_other_half(document, matched, search)
 
     replicas = choice.replicas(name.uri)
     try:
@@ -301,40 +302,33 @@ def _with_report(document: KeyShown, report: ReportedKey | None) -> KeyShown:
     return replace(document, sharing=KeySharing.of(report), problems=problems)
 
 
-def _key_or_pair(token: Token, name: KeyName, where: str) -> Key:
+def _key_or_pair(search: KeySearch, name: KeyName, where: str) -> Key:
     """Return the one object that a name matches; the private key if it matches just one pair and its certificates."""
-    try:
-        return find_one(token, name, where=where)
-    except Conflict:
-        if private_key := _key_of_only_pair(name, token.objects.find(name.template)):
-            return private_key
-        raise
-
-
-def _key_of_only_pair(name: KeyName, keys: Sequence[Key]) -> Key | None:
-    matching = [key for key in keys if name.fits(key) and key.identity.object_class is not ObjectClass.CERTIFICATE]
-    groups = group_pairs(matching)
+    named = search.find_named([name])
+    groups = group_pairs(key for key in named if key.identity.object_class is not ObjectClass.CERTIFICATE)
     if len(groups) == 1 and len(groups[0].public) <= 1 and not name.uri.is_shared:
         return groups[0].key
-    return None
+    return choose(name, named, (), where)
 
 
 def _describe_through_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> tuple[Key, KeyShown]:
     """Describe a key of a cluster whose client hosts have no PKCS#11 library."""
     from hsmctl.key.cluster_keys import ClusterKeys, public_values
 
-    reported = choice.session.connection.use(ClusterKeys).listed_with_reports(replica, choice.seconds)
-    keys = [key for key, _ in reported]
-    matched = _key_of_only_pair(name, keys) or choose(name, keys, (), replica.name)
-    report = dict(reported)[matched]
-    row = key_row(matched, "", name.uri.fingerprint)
-    document = _with_report(KeyShown(replica=replica.name, key=row, values=public_values(report)), report)
-    if matched.identity.object_class in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
-        document = _with_other_half(document, matched, keys)
-    return matched, document
+    with choice.session.connection.use(ClusterKeys).source(replica, choice.seconds) as source:
+        search = KeySearch(source)
+        matched = _key_or_pair(search, name, replica.name)
+        report = source.report_of(matched)
+        row = key_row(matched, "", name.uri.fingerprint)
+        document = _with_report(KeyShown(replica=replica.name, key=row, values=public_values(report)), report)
+        return matched, _with_other_half(document, matched, search)
 
 
-def _with_other_half(document: KeyShown, key: Key, keys: Sequence[Key]) -> KeyShown:
+def _with_other_half(document: KeyShown, key: Key, search: KeySearch) -> KeyShown:
+    if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
+        return document
+    search.find_related([key])
+    keys = search.keys
     private, public, joined_by = group_of(key, keys)
     others = [private] if key in public else public
     if len(others) == 1:
@@ -382,12 +376,13 @@ def _list(choice: TokenChoice, query: str, sort: str, limit: int | None, *, shar
 
         key_filter = KeyFilter(choice, query, for_change=False)
         all_users = all_users or bool(key_filter.owners and not choice.user)
-    listed = _keys_of_all_users(choice, key_filter) if all_users else _keys_of_one_user(choice)
-    replica = listed.replica
     sharing = sharing or choice.session.out.format is Format.WIDE
     needs_reports = sharing or (key_filter is not None and key_filter.needs_reports)
-    if needs_reports and replica.cluster_id and listed.reports is None:
-        listed = _ask_cli(choice, listed)
+    with choice.session.connection.use(Keys).one_console(choice.replicas()):
+        listed = _keys_of_all_users(choice, key_filter) if all_users else _keys_of_one_user(choice)
+        if needs_reports and listed.replica.cluster_id and listed.reports is None:
+            listed = _ask_cli(choice, listed)
+    replica = listed.replica
     inventory = listed.inventory
     choice.note_answer(replica)
     keys = sorted(inventory.keys, key=_SORTS[sort])

@@ -45,9 +45,9 @@ class TokenObjects:
         self._ask = ask
         self._keys = keys
 
-    def find(self, template: Template) -> tuple[Key, ...]:
-        """The token objects that have all of these attributes: class, id or label."""
-        return self._keys(self._ask("find", {"template": to_json(template)}))
+    def find(self, template: Template, most: int | None = None) -> tuple[Key, ...]:
+        """The token objects that have all of these attributes, such as class, id or label; only `most` are read."""
+        return self._keys(self._ask("find", {"template": to_json(template), "most": most}))
 
     def values(self, key: Key) -> Mapping[str, bytes]:
         """The public values of an object, such as modulus, ec_point or a certificate; never a secret value."""

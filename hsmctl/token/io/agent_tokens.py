@@ -282,7 +282,12 @@ class Token:
         return self._list("inventory", {"skip_unreadable": True} if skip_unreadable else {})
 
     def prove(
-        self, nonce: bytes, only: Collection[Identity] | None = None, per_second: float | None = None
+        self,
+        nonce: bytes,
+        only: Collection[Identity] | None = None,
+        per_second: float | None = None,
+        *,
+        among: Collection[Identity] | None = None,
     ) -> Inventory:
         """Return the inventory with a proof of every object: keys are used, each at most once.
 
@@ -290,15 +295,14 @@ class Token:
             nonce: of this run, 32 bytes.
             only: the keys that may be used, or None for all.
             per_second: how many keys are used in a second at most, or None for no limit.
+            among: the objects to search for, or None to list all.
 
         Raises:
             Unreachable: as for `inventory`.
             DeviceError: the token refused; what it refuses to a single key is that key's reason instead.
         """
-        names = (
-            None if only is None else [(CLASS_NUMBERS[name[0]], name.key_id.hex(), name.label.hex()) for name in only]
-        )
-        return self._list("prove", {"nonce": nonce.hex(), "only": names, "per_second": per_second})
+        names = {"only": _as_names(only), "among": _as_names(among)}
+        return self._list("prove", {"nonce": nonce.hex(), **names, "per_second": per_second})
 
     def generate(self, spec: KeySpec) -> tuple[Key, ...]:
         """Generate a secret key or a pair, and return the new objects as the token lists them afterwards."""
@@ -442,6 +446,12 @@ _BUSY_SECONDS = 10.0
 """A busy HSM refuses sooner. The key availability check has the same return value, and would take as long again."""
 _PAUSES = (0.1, 0.3, 0.9)
 """Seconds before a busy HSM is asked again. UNCONFIRMED: how often SDK 5 retries is not documented."""
+
+
+def _as_names(identities: Collection[Identity] | None) -> list[tuple[int, str, str]] | None:
+    if identities is None:
+        return None
+    return [(CLASS_NUMBERS[object_class], key_id.hex(), label.hex()) for object_class, key_id, label in identities]
 
 
 def _is_time_out(error: Unreachable) -> bool:

@@ -85,7 +85,7 @@ def may_be_pair(private: Key, public: Key) -> bool:
     """Return whether nothing in the listing shows that the two belong to different pairs."""
     if (private.key_type, private.curve) != (public.key_type, public.curve):
         return False
-    for value in (_public_value, _check_value):
+    for value in (_public_value, check_value):
         if (one := value(private)) and (other := value(public)):
             return one == other
     return True
@@ -95,7 +95,7 @@ def _evidence(private: Key, public: Key) -> JoinedBy | None:
     """Return the value that both halves show."""
     if _public_value(private) and _public_value(public):
         return JoinedBy.PUBLIC_VALUE
-    return JoinedBy.CHECK_VALUE if _check_value(private) and _check_value(public) else None
+    return JoinedBy.CHECK_VALUE if check_value(private) and check_value(public) else None
 
 
 def _by_link(keys: Mapping[int, Key], link: Callable[[Key], Hashable]) -> dict[Hashable, list[int]]:
@@ -112,7 +112,8 @@ def _public_value(key: Key) -> bytes:
     return key.pair_hint if key.identity.object_class is ObjectClass.PRIVATE else b""
 
 
-def _check_value(key: Key) -> bytes:
+def check_value(key: Key) -> bytes:
+    """Return the check value that a listing shows of a key; on CloudHSM, both halves of a pair have the same."""
     if key.material and key.material.kind is MaterialKind.CHECK_VALUE:
         return key.material.digest
     return key.pair_hint if key.identity.object_class is ObjectClass.PUBLIC else b""
@@ -130,6 +131,6 @@ _LINKS: tuple[tuple[JoinedBy, Callable[[Key], Hashable]], ...] = (
     (JoinedBy.LABEL, lambda key: key.identity.label),
     (JoinedBy.LABEL, _label_stem),
     (JoinedBy.PUBLIC_VALUE, _public_value),
-    (JoinedBy.CHECK_VALUE, _check_value),
+    (JoinedBy.CHECK_VALUE, check_value),
 )
 """What the halves may have in common. Names come first, because a token can hold several copies of one key."""

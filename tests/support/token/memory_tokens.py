@@ -40,10 +40,11 @@ class FakeToken:
         return Inventory(keys=keys, taken_at=NOW, user=self._user, total=len(keys) + self._tokens.hidden)
 
     def prove(
-        self, nonce: bytes, only: Collection[Identity] | None = None, per_second: float | None = None
+        self, nonce: bytes, only: Collection[Identity] | None = None, per_second: float | None = None, *, among=None
     ) -> Inventory:
         inventory = self.inventory()
-        return replace(inventory, keys=tuple(self._proved(key, nonce, only) for key in inventory.keys))
+        keys = (key for key in inventory.keys if among is None or key.identity in among)
+        return replace(inventory, keys=tuple(self._proved(key, nonce, only) for key in keys))
 
     def _proved(self, key: Key, nonce: bytes, only: Collection[Identity] | None) -> Key:
         """The key with a correct proof, or with the one that the test set."""

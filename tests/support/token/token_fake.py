@@ -31,8 +31,8 @@ class FakeObjects:
     def __init__(self, own: list[Key], lists: Callable[[], Iterable[list[Key]]]) -> None:
         self._own, self._lists = own, lists
 
-    def find(self, template: Template) -> tuple[Key, ...]:
-        return tuple(key for key in self._own if _fits(key, template))
+    def find(self, template: Template, most: int | None = None) -> tuple[Key, ...]:
+        return tuple(key for key in self._own if _fits(key, template))[:most]
 
     def values(self, key: Key) -> Mapping[str, bytes]:
         if isinstance(key, RsaKey):
@@ -138,7 +138,8 @@ def _digest(key: Key, data: bytes) -> bytes:
 
 def _fits(key: Key, template: Template) -> bool:
     number = next((number for number, each in CLASSES.items() if each is key.identity.object_class), -1)
-    mine: Template = {"label": key.identity.label, "id": key.identity.key_id, "class": number}
+    key_type = next((number for number, name in KEY_TYPES.items() if name == key.key_type), -1)
+    mine: Template = {"label": key.identity.label, "id": key.identity.key_id, "class": number, "key_type": key_type}
     return all(mine.get(name, name in key.attributes) == value for name, value in template.items())
 
 

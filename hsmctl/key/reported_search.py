@@ -1,0 +1,62 @@
+"""Searches with the filters of cloudhsm-cli, for work on single keys that has no PKCS#11 library."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from hsmctl.base.errors import UsageError
+from hsmctl.host.rules.cli_word import cli_label
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.rules.key import CLASSES, KEY_TYPES, Key
+from hsmctl.token.rules.key_data import Template, Value
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
+
+
+class ReportedSource:
+    """The `KeySource` of a session that is logged in as a crypto user."""
+
+    def __init__(self, session: CliSession) -> None:
+        self._session = session
+        self.reports: dict[str, ReportedKey] = {}
+        """What cloudhsm-cli has said about the token keys that were found, by key-reference."""
+
+    def find(self, template: Template, most: int | None = None) -> Sequence[Key] | None:  # noqa: ARG002 - a KeySource
+        """Return the keys with these attributes; None if a label cannot be written in a filter."""
+        try:
+            key_filter = {name.replace("_", "-"): _filter_value(name, value) for name, value in template.items()}
+        except UsageError:
+            return None
+        return self._list(key_filter)
+
+    def public_values(self, key: Key) -> Mapping[str, bytes]:  # noqa: ARG002 - a KeySource
+        """Return none: the halves of a pair are found by their check value."""
+        return {}
+
+    def list_all(self) -> Sequence[Key]:
+        """Return every key that the user can see."""
+        return self._list({})
+
+    def report_of(self, key: Key) -> ReportedKey:
+        """Return the report of a key that was found."""
+        return next(report for report in self.reports.values() if as_key(report) == key)
+
+    def _list(self, key_filter: Mapping[str, str]) -> list[Key]:
+        reports, _ = self._session.keys(key_filter)
+        token_keys = {report.reference: report for report in reports if report.token}
+        self.reports |= token_keys
+        return list(map(as_key, token_keys.values()))
+
+
+def _filter_value(name: str, value: Value) -> str:
+    """Return the value of an attribute as cloudhsm-cli prints it."""
+    if isinstance(value, bytes):
+        return cli_label(value) if name == "label" else f"0x{value.hex()}"
+    if name == "class":
+        return CLASSES[value].value
+    if name == "key_type":
+        return KEY_TYPES[value].lower()
+    return str(value).lower()
