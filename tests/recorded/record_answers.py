@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from recorded import play
+from support.fork_server import LATEST_METRICS_ONLY
 
 
 def main() -> int:
@@ -20,6 +21,7 @@ def main() -> int:
     arguments = parsed()
     entries = play.read(arguments.file)
     with tempfile.TemporaryDirectory(prefix="hsmctl-") as folder, play.player(Path(folder), arguments.python) as player:
+        player.environment[LATEST_METRICS_ONLY] = "1"  # as in the tests that replay the record
         found = [told(entry, *player.run(entry), times=arguments.times) for entry in entries]
     pairs = list(zip(entries, found, strict=True))
     differ = sum(play.differences(entry, now) != {} for entry, now in pairs if entry.ended)

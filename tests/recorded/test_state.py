@@ -60,6 +60,13 @@ def test_the_configuration_is_valid_with_every_key(stored: Player) -> None:
     assert answer(stored, "-c prod config show")["price_per_hour"] == "1.60"
 
 
+@pytest.mark.parametrize("stored", stored_since("a07c1eae"), indirect=True, ids=lambda path: path.name)
+def test_the_intended_sizes_are_read(stored: Player) -> None:
+    sections = answer(stored, "-c prod config show")["cluster"]
+    sizes = {section["cluster"]: (section.get("min_hsms"), section.get("min_azs")) for section in sections}
+    assert sizes == {"orders": (3, 3), "dev": (0, None)}
+
+
 def test_checks_holds_and_refused_pins_are_read(stored: Player) -> None:
     assert {check["verdict"] for check in answer(stored, "sync history --since 36500d")} == {"no difference seen"}
     assert [hold["reason"] for hold in answer(stored, "sync hold list")] == ["a key is on one HSM only"]
