@@ -92,6 +92,12 @@ class Silences:
         now = time.monotonic()
         if now + SHORTEST_WAIT < give_up_at:
             return
-        error = timed_out(iam_action(operation), silence=silence, fix="check the network and the endpoint")
-        self._dead[endpoint] = (now + min(silence, DEAD_FOR_SECONDS), error)
+        what = iam_action(operation)
+        fix = "check the network and the endpoint"
+        error = timed_out(what, silence=silence, fix=fix)
+        is_cut_short = current_limit().typed is not None and silence < SILENCE_SECONDS
+        if not is_cut_short:
+            if not self._has_answered:  # a larger --timeout would not help
+                error = TimedOut(what, f"timed out after {silence:.0f} s of silence", fix, fix=fix)
+            self._dead[endpoint] = (now + DEAD_FOR_SECONDS, error)
         raise error from failure

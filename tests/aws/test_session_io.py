@@ -21,7 +21,7 @@ from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.control_plane import ControlPlane
 from hsmctl.aws.errors import CloudHsmRefusal, IamDenial, translated
 from hsmctl.aws.session import Aws, Caller, StsIdentity
-from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import Denied, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.time_limit import TimeLimit, limited_by
 from hsmctl.lab.aws.protocol import Answer, AwsError, Call
@@ -230,6 +230,24 @@ def test_a_silent_service_fails_within_the_time_limit(monkeypatch: pytest.Monkey
                 read()
     assert max(waits) <= 1.0
     assert aws.requests <= 3, "there is no time for a second try"
+
+
+def test_a_silent_endpoint_is_given_up_without_a_time_limit_and_not_asked_again_at_once() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        aws = Aws(
+            region=REGION,
+            endpoint_url=url,
+            access_key_id=KEY_ID,
+            secret_access_key=Secret("x"),
+            first_answer_seconds=1.0,
+        )
+        with pytest.raises(TimedOut, match="DescribeClusters: timed out after 1 s of silence") as raised:
+            aws.plane.clusters()
+        with pytest.raises(TimedOut):
+            aws.plane.backups()
+    assert aws.requests == 1
+    assert "--timeout" not in raised.value.hint, "it would not help"
 
 
 def test_a_dead_endpoint_is_unreachable() -> None:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 from support.host.relay import Relay
 from support.host.sshd import prepared, public, running
+from support.suite.time_limit import ENDLESS
 
 from hsmctl.base.errors import Unreachable
+from hsmctl.host.io import shared_hosts, ssh_transport
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.ssh_config import SshAddress
 
@@ -66,3 +69,30 @@ def test_a_connection_that_has_stopped_answering_is_replaced(relay, tmp_path):
     relay.drops_answers = False
     with closing(hosts.shared("app1", soon())):
         assert relay.connections == 2
+
+
+def test_a_host_that_dies_is_noticed_while_its_program_may_still_be_silent(relay, tmp_path, monkeypatch):
+    monkeypatch.setattr(ssh_transport, "_KEEPALIVE_SECONDS", 0.05)
+    monkeypatch.setattr(ssh_transport, "patience", lambda: silence)
+    silence = ENDLESS
+    with closing(hosts_of(tmp_path).remote("app1", soon())) as host:
+        program = host.open_process(["cat"], soon())
+        (connection,) = host._host._connections
+        assert program.receive(time.monotonic() + 0.5) is None, "a host that answers keep-alives stays connected"
+        relay.drops_answers = True
+        silence = 0.2
+        connection.transport.keep_alive()
+        assert program.receive(time.monotonic() + ENDLESS) == b""
+
+
+def test_a_host_that_has_just_been_silent_is_not_waited_for_again(relay, tmp_path, monkeypatch):
+    relay.drops_answers = True
+    hosts = hosts_of(tmp_path)
+    times = iter((0.0, 0.0, 30.0, 30.0, 31.0))  # connecting takes 30 s, and the next user comes a second later
+    monkeypatch.setattr(shared_hosts, "time", SimpleNamespace(monotonic=times.__next__))
+    errors = []
+    for _ in range(2):
+        with pytest.raises(Unreachable, match="app1 cannot be reached") as raised:
+            hosts.shared("app1", time.monotonic() + 0.5)
+        errors.append(raised.value)
+    assert errors[1] is errors[0]
