@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, ClassVar
 
+from hsmctl.access.typed_commands import typed_commands
 from hsmctl.aws.cluster import Cluster
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions
@@ -12,6 +13,7 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import spare_warnings
 from hsmctl.host.rules.user import Role
+from hsmctl.host.session_check import change_obstacles
 from hsmctl.key.admins import Admins
 
 if TYPE_CHECKING:
@@ -41,7 +43,8 @@ class AdminPlans(Service):
         """Return a plan with the preconditions that its effects need; `role` is that of the user who logs in."""
         with self.connection.console.open(access.cluster_id, access.host) as console:
             users = console.users()
-            preconditions = self._preconditions.check_on(console, access, effects)
+            preconditions = change_obstacles(console, access.admin, role, typed_commands(steps), effects.service)
+            preconditions += self._preconditions.check_on(console, access, effects)
             if effects.loses:
                 quorum_values, _tokens = console.quorum()
                 warnings += spare_warnings(users, quorum_values, effects.loses)

@@ -92,12 +92,16 @@ class Approvals(Service):
     ) -> Generator[str, None, Approval | None]:
         """The approval by so many of these approvers; None if none is needed.
 
+        On a host without the interactive mode of cloudhsm-cli it is empty, and its command says what to type instead.
+
         Raises:
             Denied: approvals are needed and no bundle file is given.
             Unreachable: there were not enough signatures in time.
         """
         if not needed:
             return None
+        if not session.keeps_tokens():
+            return session.skip_token(request.service, request.key_reference)
         if not request.path:
             raise Denied(
                 request.says,

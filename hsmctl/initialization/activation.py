@@ -7,8 +7,8 @@ password there, so that another process can resume the operation.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState
@@ -24,6 +24,7 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Connection, Service
+from hsmctl.host.rules.cli_session_commands import NoSession
 from hsmctl.host.rules.user import check_name
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.rules.activation_steps import (
@@ -73,7 +74,9 @@ class Activations(Service):
             proving_step(second_admin, second_sink),
         )
         warnings = ("AWS cannot recover a lost admin password: keep the two passwords in different places",)
-        preconditions = (self._reaches_hsm(cluster),)
+        preconditions: tuple[Precondition, ...] = (self._reaches_hsm(cluster),)
+        if preconditions[0].holds:
+            preconditions += self.use(CliActivation).obstacles(cluster, FIRST_ADMIN, second_admin)
         return self.connection.plan(
             "cluster", f"activate {cluster.cluster_id}", cluster, steps, preconditions, warnings=warnings
         )
@@ -161,9 +164,11 @@ class Activations(Service):
         return {} if is_ours else None
 
     def _activate(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        password = self._read(SavedPassword.of(step.inputs).sink, FIRST_ADMIN, results)
+        sink = SavedPassword.of(step.inputs).sink
+        password = self._read(sink, FIRST_ADMIN, results)
         yield "cluster activate"
-        self.use(CliActivation).activate(self.account.cluster(results["cluster_id"]), password)
+        with self._naming_password(sink, FIRST_ADMIN):
+            self.use(CliActivation).activate(self.account.cluster(results["cluster_id"]), password)
         return {}
 
     def _find_activation(self, _: Step, results: StepResults) -> StepResults | None:
@@ -185,8 +190,18 @@ class Activations(Service):
         password = self._read(new_admin.sink, new_admin.name, results)
         yield f"creating {new_admin.name}"
         cluster = self.account.cluster(results["cluster_id"])
-        self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new_admin.name, password)
+        with self._naming_password(new_admin.sink, new_admin.name):
+            self.use(CliActivation).create_admin(cluster, FIRST_ADMIN, first_password, new_admin.name, password)
         return {}
+
+    @contextmanager
+    def _naming_password(self, sink: str, user: str) -> Iterator[None]:
+        """If the operator must type the command, say where the password is that the later steps log in with."""
+        try:
+            yield
+        except NoSession as error:
+            fix = error.hint + f"; give {user} the password in {self.use(Passwords).says(sink, user)}"
+            raise NoSession(error.what, error.why, fix) from error
 
     def _find_created_admin(self, step: Step, results: StepResults) -> StepResults | None:
         admins = self.use(CliActivation).admins(self.account.cluster(results["cluster_id"]))

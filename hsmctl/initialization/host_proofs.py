@@ -14,6 +14,7 @@ from hsmctl.base.command import Blank, Command, waive
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
+from hsmctl.base.settings.entries import CliMode
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
@@ -21,6 +22,7 @@ from hsmctl.host.rules.client_check import judge_release
 from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult, ProbeTarget, probe_targets
 from hsmctl.initialization.io.port_probe import PortProbe
 from hsmctl.initialization.rules.admission import will_admit
+from hsmctl.initialization.rules.up_steps import needs_activation
 from hsmctl.net.subnet_paths import SubnetPath, SubnetPaths
 
 ALLOW_UNREACHABLE = "--allow-unreachable"
@@ -63,7 +65,8 @@ class HostProofs(Service):
         what = f"cloudhsm-cli starts on {host}"
         try:
             with self.connection.consoles.open(host, cluster.cluster_id) as console:
-                version = console.version()
+                has_session = console.mode is not CliMode.SINGLE
+                version = console.version(in_terminal=has_session)
         except HsmctlError as error:
             problem = f"cloudhsm-cli does not start on {host}"
             return Proofs((Precondition(what=what, problem=problem, holds=False, why=str(error), fix=error.hint),))
@@ -75,9 +78,15 @@ class HostProofs(Service):
             why=says,
             fix=f"update the CloudHSM client on {host}",
         )
+        warnings = []
         if level is FindingLevel.WARN:
-            return Proofs((check,), (f"cloudhsm-cli on {host}: {says}",))
-        return Proofs((check,))
+            warnings.append(f"cloudhsm-cli on {host}: {says}")
+        if not has_session and needs_activation(cluster):
+            warnings.append(
+                f"cloudhsm-cli on {host} runs without its interactive mode, so activation will stop "
+                "and name the commands that you must type there"
+            )
+        return Proofs((check,), tuple(warnings))
 
     def network(
         self, host: str, cluster: Cluster, new_zones: Collection[str], peers: Sequence[str], *, pauses: bool = False

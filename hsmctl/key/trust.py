@@ -23,7 +23,8 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL
+from hsmctl.host.rules.user import FULL, Role
+from hsmctl.host.session_check import change_obstacles
 from hsmctl.key.admins import Admins
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference
@@ -68,10 +69,12 @@ class KeyTrust(Service):
         if report is None:
             why = "cloudhsm-cli lists no key with its class, id and label, or several"
             raise Conflict(f"cannot change {key.identity}", why, Command("key list", cluster=SAME_CLUSTER))
+        inputs = TrustInputs(reference=report.reference, value=str(is_trusted).lower())
+        line = f"key set-attribute --filter key-reference={inputs.reference} --name {TRUSTED} --value {inputs.value}"
         with self.connection.console.open(access.cluster_id, access.host) as console:
             reaches_all = self.use(KeyShare).reaches_all(access.cluster_id, console.host, len(console.hsms()))
-            login_obstacles = self.use(Admins).login_obstacles(access, console.users())
-        inputs = TrustInputs(reference=report.reference, value=str(is_trusted).lower())
+            login_obstacles = change_obstacles(console, access.admin, Role.ADMIN, [line])
+            login_obstacles += self.use(Admins).login_obstacles(access, console.users())
         says = f"set trusted {inputs.value} of {key.identity.object_class} {key.identity}, as {access.admin}"
         step = access.step(KeyAction.TRUST_KEY, says, Effect.CHANGE, inputs)
         step = replace(step, inputs={**token.inputs, **step.inputs})

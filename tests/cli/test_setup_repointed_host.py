@@ -23,7 +23,9 @@ class RepointedConsoles(MemoryConsoles):
     @contextmanager
     def open(self, host, cluster_id, config=""):
         entry = ConfiguredCluster(cluster_id=CLUSTER, addresses=self.cluster.addresses)
-        yield SimpleNamespace(version=lambda: "5.18.1", configuration=lambda: ClientConfiguration(clusters=(entry,)))
+        yield SimpleNamespace(
+            version=lambda **_: "5.18.1", configuration=lambda: ClientConfiguration(clusters=(entry,))
+        )
 
 
 @pytest.fixture

@@ -34,6 +34,9 @@ class TokenSession:
         assert not everybody
         self.calls.append("delete")
 
+    def keeps_tokens(self):
+        return True
+
     def new_token(self, service: str, key_reference: str = ""):
         self.calls.append(f"new {service} {key_reference}".strip())
         if self.refusal and len(self.calls) == 1:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
-from support.world import FakeClock
+from support.world import FakeClock, World
 
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused, Unreachable, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, CliMode
+from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.host.approval import SigningKey
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.cli_console import CliConsoles
@@ -392,6 +394,22 @@ def test_a_quorum_token_is_not_created_by_a_single_command(broken):
         pytest.raises(NoSession, match="quorum approval needs"),
     ):
         session.new_token("user")
+    assert broken.logins == 1
+
+
+def test_an_approved_key_change_is_named_with_its_token(broken):
+    request = ApprovalRequest(
+        cluster_id=CLUSTER, service="key-management", says="share", asked_by="alice", path="", key_reference="0x01"
+    )
+    with broken.console() as console, console.login(ALICE, Role.CRYPTO_USER) as session:
+        with pytest.raises(StopIteration) as collected:
+            next(World().hsmctl().use(Approvals).collect(session, request, 2, ()))
+        with pytest.raises(NoSession) as caught:
+            session.share_key("0x01", "bob", collected.value.value)
+    assert re.findall("`(.*?)`", caught.value.hint)[2:] == [
+        "quorum token-sign generate --service key-management --token TOKEN_FILE --filter key-reference=0x01",
+        "key share --filter key-reference=0x01 --username bob --role crypto-user --approval TOKEN_FILE",
+    ]
     assert broken.logins == 1
 
 

@@ -48,6 +48,9 @@ class FakeActivation:
         self.passwords["admin"] = password.reveal()
         self.plane.held[CLUSTER] = replace(self.plane.held[CLUSTER], state=ClusterState.ACTIVE)
 
+    def obstacles(self, cluster: Cluster, admin: str, second_admin: str) -> tuple[()]:
+        return ()
+
     def activated(self, cluster: Cluster) -> bool:
         return bool(self.passwords)
 

@@ -163,6 +163,8 @@ class ClientSettings:
     """The program that reaches the host instead of SSH; its arguments are left out, because they may be secret."""
     python: str | None = None
     """The Python that runs the token agent; null if hsmctl searches for one."""
+    cli_mode: str = "auto"
+    """How cloudhsm-cli is run: auto, interactive or single."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -323,6 +325,7 @@ def _client(entry: ClientEntry) -> ClientSettings:
         config_folder=entry.config_folder or None,
         sudo=entry.sudo,
         python=entry.python or None,
+        cli_mode=entry.cli_mode.value,
         exec=entry.exec[0] if entry.exec else None,
     )
 

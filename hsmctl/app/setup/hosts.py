@@ -286,7 +286,7 @@ class HostSetup:
         connection = self._connection
         everything = connection.account.described()
         with connection.consoles.open(name, self._clusters[0].cluster_id) as console:
-            version = console.version()
+            version = console.version(in_terminal=False)
             configuration = console.configuration()
         verdicts = {cluster.cluster_id: serving(configuration, cluster, everything) for cluster in everything}
         self._served[name] = [

@@ -73,6 +73,8 @@ class CliChannel:
         self._single = SingleCommands(program.run_single, program.cluster_option, clock, program.client, listener)
         self._dialog: CliDialog | None = None
         self._is_closed = False
+        self.skipped_lines: list[str] = []
+        """Commands that were left out for lack of a session; the operator types them before the next that needs one."""
         self.connected_hsms: int | None = None
         """How many HSMs `hsms` has listed last."""
 
@@ -102,7 +104,7 @@ class CliChannel:
             HsmctlError: the command failed.
         """
         check_line(line)
-        if replies or needs_session(line):
+        if needs_session(line):
             self.require_session([line])
         with awaited(f"cloudhsm-cli on {self._program.client} ({read.command_name(line)})"):
             self.start()
@@ -155,8 +157,9 @@ class CliChannel:
         if self.has_session():
             return
         logins = [login_line(login.user, role, cluster) for cluster, (login, role) in self._single.logins.items()]
+        typed_lines = [*logins, *self.skipped_lines, *lines]
         program = self._program
-        raise no_session(program.client, program.cluster_option, [*logins, *lines], is_setting=self._choice.is_fixed)
+        raise no_session(program.client, program.cluster_option, typed_lines, is_setting=self._choice.is_fixed)
 
     def close(self) -> None:
         """End the session, and with it the tokens that were created in it. It can be called again."""

@@ -273,7 +273,7 @@ class CliConsole:
             session = CliSession(channel, self._files, login.user, checks_availability=checks_availability)
             channel.start()
             if factor:
-                channel.require_session([f"{login_line(login.user, role)} mfa-token-sign --token FILE"])
+                channel.require_session([login_line(login.user, role, mfa_file="FILE")])
             if not channel.is_interactive:  # the login of single commands is tested with `key list`
                 session.check_two_hsms("key list")
             self._log_in(session, login, self.host, role, factor)

@@ -23,7 +23,7 @@ from hsmctl.host.io.cli_channel import CliChannel
 from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, Reply
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM, known
-from hsmctl.host.rules.cli_session_commands import login_line
+from hsmctl.host.rules.cli_session_commands import login_line, token_line
 from hsmctl.host.rules.cli_word import cli_word
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import OFF, QuorumToken, QuorumTopic, token_digest
@@ -65,7 +65,7 @@ class CliSession:
             return
         token = self._files.fresh()
         replies: dict[str, Reply] = {PASSWORD: login.password, SIGNED_TOKEN: lambda: self._sign_file(token, factor)}
-        self._channel.ask(f"{login_line(login.user, role, cluster_id)} mfa-token-sign --token {token}", replies)
+        self._channel.ask(login_line(login.user, role, cluster_id, mfa_file=token), replies)
 
     def check_logged_in(self) -> None:
         """Check that every HSM has accepted the login; a login can succeed although one of them has refused it."""
@@ -127,6 +127,15 @@ class CliSession:
         signed_token = self._sign_file(self._generate_token("registration"), factor)
         key = self._files.put(factor.public_key)
         self._channel.ask(f"user change-quorum token-sign register --public-key {key} --signed-token {signed_token}")
+
+    def keeps_tokens(self) -> bool:
+        """Return whether a token outlasts its command, which needs the interactive mode."""
+        return self._channel.has_session()
+
+    def skip_token(self, service: str, reference: str = "") -> Approval:
+        """Return an empty approval where tokens are not kept. The command that gets it is refused, and named whole."""
+        self._channel.skipped_lines.append(token_line(service, "FILE", reference))
+        return {}
 
     def new_token(self, service: str, reference: str = "") -> Approval:
         """Create a token to be signed, for a key with its reference. It is valid once, in this session."""
@@ -274,11 +283,7 @@ class CliSession:
 
     def _generate_token(self, service: str, reference: str = "") -> str:
         """Create a token and return the path of its file."""
-        path = self._files.fresh()
-        words = f"quorum token-sign generate --service {service} --token {path}"
-        if reference:
-            words += f" {_key_option(reference)}"
-        return read.token_path(self._channel.ask(words))
+        return read.token_path(self._channel.ask(token_line(service, self._files.fresh(), reference)))
 
     def _approval_option(self, approval: Approval | None) -> str:
         """The option that passes an approval."""

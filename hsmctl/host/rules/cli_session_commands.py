@@ -15,6 +15,7 @@ from hsmctl.host.rules.cli_word import cli_word
 
 _QUOTED = re.compile(r'"[^"]*"')
 _TOKEN_OPTION = re.compile(r" --(?:token|signed-token|approval) ")
+_PASSWORD_COMMANDS = ("cluster activate", "user create", "user change-password", "user change-mfa")
 _FILE_NAMES = {
     "--token": "TOKEN_FILE",
     "--signed-token": "TOKEN_FILE",
@@ -31,16 +32,30 @@ class NoSession(Conflict):
     """A command needs the interactive mode of cloudhsm-cli, and the host has none. Nothing was sent."""
 
 
-def login_line(user: str, role: str, cluster_id: str = "") -> str:
-    """Return the command that logs in; `cluster_id` names another cluster than the session's."""
+def login_line(user: str, role: str, cluster_id: str = "", *, mfa_file: str = "") -> str:
+    """Return the command that logs in, by default to the session's cluster; with MFA its token goes to `mfa_file`."""
     line = f"login --username {user} --role {role}"
     if cluster_id:
         line += f" --cluster-id {cli_word(cluster_id)}"
+    if mfa_file:
+        line += f" mfa-token-sign --token {mfa_file}"
+    return line
+
+
+def token_line(service: str, path: str, reference: str = "") -> str:
+    """Return the command that writes a quorum token into a file; `reference` is the key that it is for, if any."""
+    line = f"quorum token-sign generate --service {service} --token {path}"
+    if reference:
+        line += f" --filter key-reference={cli_word(reference)}"
     return line
 
 
 def needs_session(line: str) -> bool:
-    """Return whether a command creates or uses a token."""
+    """Return whether a command sets a password, or creates or uses a token."""
+    return line.startswith(_PASSWORD_COMMANDS) or _has_token(line)
+
+
+def _has_token(line: str) -> bool:
     return _TOKEN_OPTION.search(_QUOTED.sub("", line)) is not None
 
 
@@ -56,7 +71,7 @@ def no_session(client: str, cluster_option: Sequence[str], lines: Sequence[str],
     start = " ".join(("cloudhsm-cli", "interactive", *cluster_option))
     typed_lines = [_FILE_OPTION.sub(lambda option: f"{option[1]} {_FILE_NAMES[option[1]]}", line) for line in lines]
     fix = f"on {client}, run `{start}` and type " + ", then ".join(f"`{line}`" for line in typed_lines)
-    if any(needs_session(line) for line in lines):
+    if any(map(_has_token, lines)):
         fix += "; TOKEN_FILE must be signed before it is used"
     why = f"it did not come up on {client}"
     if is_setting:

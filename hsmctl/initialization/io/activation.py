@@ -9,8 +9,11 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.hints import ADD_CLIENT
+from hsmctl.change.rules.precondition import Precondition
 from hsmctl.connection import Service
+from hsmctl.host.rules.cli_session_commands import login_line
 from hsmctl.host.rules.user import Role
+from hsmctl.host.session_check import session_obstacles
 from hsmctl.token.login import Login
 
 if TYPE_CHECKING:
@@ -24,6 +27,12 @@ class CliActivation(Service):
         """Set the password of the first admin, `admin` (cloudhsm-cli `cluster activate`)."""
         with self._console(cluster) as console:
             console.activate(password)
+
+    def obstacles(self, cluster: Cluster, admin: str, second_admin: str) -> tuple[Precondition, ...]:
+        """Return an unmet requirement if the host cannot set the passwords of these admins; else nothing."""
+        creation = f"user create --username {second_admin} --role {Role.ADMIN}"
+        with self._console(cluster) as console:
+            return session_obstacles(console, ["cluster activate", login_line(admin, Role.ADMIN), creation])
 
     def activated(self, cluster: Cluster) -> bool:
         """Whether the HSM has an admin (`user list` shows role admin, not unactivated-admin); needs no login."""

@@ -17,7 +17,9 @@ from hashlib import sha256
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, MfaRequired, PinRefused, Unreachable
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings.entries import CliMode
 from hsmctl.host.approval import Approval, SigningKey
+from hsmctl.host.rules.cli_session_commands import no_session
 from hsmctl.host.rules.client_check import ClientConfiguration, ClientState, Component, ConfiguredCluster
 from hsmctl.host.rules.mtls import Anchor, MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumToken, QuorumTopic, approvals
@@ -46,6 +48,8 @@ class Stored:
 @dataclass
 class MemoryCluster:
     """The state that all client hosts share."""
+
+    has_interactive_mode = True
 
     hsms: Sequence[str]
     addresses: tuple[str, ...]
@@ -188,6 +192,9 @@ class MemorySession:
         assert factor.sign(sha256(b"registration").digest())
         self._cluster.each(lambda users: users.update({self._user: replace(users[self._user], quorum=True)}))
 
+    def keeps_tokens(self) -> bool:
+        return True
+
     def new_token(self, service: str, reference: str = "") -> Approval:
         one = (self._user, service) in self._cluster.tokens.values()
         if one or (self._cluster.one_token and service in {each for _, each in self._cluster.tokens.values()}):
@@ -295,7 +302,15 @@ class MemoryConsole:
         self._cluster_id = cluster_id
         self.host = host
 
-    def version(self) -> str:
+    @property
+    def mode(self) -> CliMode:
+        return CliMode.INTERACTIVE if self._cluster.has_interactive_mode else CliMode.SINGLE
+
+    def require_session(self, lines: Sequence[str]) -> None:
+        if not self._cluster.has_interactive_mode:
+            raise no_session(self.host, (), lines, is_setting=False)
+
+    def version(self, *, in_terminal: bool = True) -> str:
         return "5.18.0"
 
     def hsms(self) -> tuple[HsmInfo, ...]:
@@ -337,6 +352,7 @@ class MemoryConsole:
                 "its admin has a password",
                 Command("user list", cluster=SAME_CLUSTER),
             )
+        self.require_session(["cluster activate"])
         self._cluster.each(lambda users: users.update(admin=Stored("admin", password.reveal())))
 
     @contextmanager

@@ -1,0 +1,40 @@
+"""The commands of cloudhsm-cli that an operator types for the steps of a plan, where hsmctl cannot run them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.change.rules.plan import Step
+from hsmctl.host.rules.quorum import OFF
+
+_USER = "--username {name} --role {role}"
+_TEMPLATES: Mapping[str, tuple[str, ...]] = {
+    AccessAction.CREATE_USER: (f"user create {_USER}",),
+    AccessAction.DELETE_USER: (f"user delete {_USER}",),
+    AccessAction.CHANGE_PASSWORD: (f"user change-password {_USER}",),
+    AccessAction.ENROL_MFA: (f"user change-mfa token-sign {_USER} --token FILE",),
+    AccessAction.REMOVE_MFA: (f"user change-mfa token-sign {_USER} --deregister",),
+    AccessAction.REGISTER_APPROVER: (
+        "quorum token-sign generate --service registration --token FILE",
+        "user change-quorum token-sign register --public-key FILE --signed-token FILE",
+    ),
+    AccessAction.REGISTER_ANCHOR: ("cluster mtls register-trust-anchor --path FILE",),
+    AccessAction.DEREGISTER_ANCHOR: ("cluster mtls deregister-trust-anchor --certificate-reference {reference}",),
+    AccessAction.SET_ENFORCEMENT: ("cluster mtls set-enforcement --level {level}",),
+}
+"""The fields are inputs of the step."""
+
+
+def typed_commands(steps: Iterable[Step]) -> list[str]:
+    """Return the commands that the user of a plan types after the login."""
+    lines = []
+    for step in steps:
+        if step.action == AccessAction.DELETE_TOKENS:
+            scope = "all" if step.inputs["everybody"] else "user"
+            lines.append(f"quorum token-sign delete --scope {scope}")
+        if step.action == AccessAction.SET_QUORUM:
+            value = max(int(step.inputs["value"]), OFF)
+            lines.append(f"quorum token-sign set-quorum-value --service {step.inputs['service']} --value {value}")
+        lines += [template.format_map(step.inputs) for template in _TEMPLATES.get(step.action, ())]
+    return lines

@@ -1,0 +1,54 @@
+"""Lets a plan refuse a change that needs the interactive mode of cloudhsm-cli on a host without one.
+
+So no password is generated and saved for a change that the operator has to type.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from hsmctl.base.settings.entries import CliMode
+from hsmctl.change.rules.precondition import Precondition
+from hsmctl.host.rules.cli_session_commands import NoSession, login_line, needs_session, token_line
+from hsmctl.host.rules.user import Role
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
+
+
+def session_obstacles(console: CliConsole, lines: Sequence[str]) -> tuple[Precondition, ...]:
+    """Return an unmet requirement if these commands of cloudhsm-cli cannot be run on the host; else nothing."""
+    if console.mode is CliMode.INTERACTIVE or not any(map(needs_session, lines)):
+        return ()
+    try:
+        console.require_session(lines)
+    except NoSession as error:
+        what = f"cloudhsm-cli on {console.host} has an interactive mode"
+        return (Precondition(what=what, problem=error.what, holds=False, why=error.why, fix=error.hint),)
+    return ()
+
+
+def change_obstacles(
+    console: CliConsole, user: str, role: Role, lines: Sequence[str], service: str = ""
+) -> tuple[Precondition, ...]:
+    """Return the `session_obstacles` of a change, with the MFA and the approvals that it needs.
+
+    Args:
+        console: cloudhsm-cli on the host of the change.
+        user: who logs in.
+        role: the role of that user.
+        lines: the commands after the login.
+        service: the quorum service that may have to approve each command.
+    """
+    if console.mode is CliMode.INTERACTIVE:
+        return ()
+    uses_mfa = any(listed.mfa for listed in console.users() if listed.name == user.lower())
+    needs_approval = bool(service and console.quorum()[0].get(service))
+    typed_lines = [login_line(user, role, mfa_file="FILE" if uses_mfa else "")]
+    for line in lines:
+        if needs_approval:
+            typed_lines += [token_line(service, "FILE"), f"{line} --approval FILE"]
+        else:
+            typed_lines.append(line)
+    return session_obstacles(console, typed_lines)
