@@ -27,42 +27,12 @@ _PARTS = ("lab", "state")
 _DECOYS = '\n[context.decoy]\nregion = "us-east-1"\nemulator = true\nendpoint_url = "http://127.0.0.1:1"\n'
 
 
-class TwoClusters:
+class AdvisedLab:
+    """The lab in a folder, on which an operator runs printed commands without waiting for its time to pass."""
+
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.files = LabFolder(folder / "lab")
-        made = json.loads((folder / "made.json").read_text())
-        self.options = made["options"]
-        self.orders = made["orders"]
-        self.billing = made["billing"]
-        self.billing_group = made["billing_group"]
-        self.is_fresh = False
-        os.environ.pop("AWS_PROFILE", None)
-        os.environ.update(HSMCTL_CONTEXT="decoy", COLUMNS="1000", AWS_PAGER="")
-
-    def restore(self) -> None:
-        """Go back to the healthy lab, with some minutes of metrics and without a memory of problems."""
-        parts = ("state",) if self.is_fresh else _PARTS
-        if not self.is_fresh:
-            LabProgram(self.files.path).stop()
-        for part in parts:
-            shutil.rmtree(self.folder / part)
-            shell(f"cp -a saved/{part} {part}")
-        shutil.copy(self.folder / "saved/config.toml", self.folder)
-        for name in ("case.json", "decoy-used"):
-            (self.folder / name).unlink(missing_ok=True)
-        if not self.is_fresh:
-            hsmctl(f"lab up {self.options}")
-            self.skip(4 * 60)
-        self.is_fresh = False
-
-    @property
-    def subnet(self) -> str:
-        subnets = LabProgram(self.files.path).status().subnets
-        return subnets[min(subnets)]
-
-    def add_settings(self, lines: str) -> None:
-        Rehearsal(self.folder, {}).add_settings(lines)
 
     def call(self, name: str, /, **arguments: object):
         return find(self.files).call(name, **arguments)
@@ -99,6 +69,43 @@ class TwoClusters:
         SystemClock.now = lambda _: datetime.now(UTC) + timedelta(seconds=skipped)
         SystemClock.monotonic = lambda _: time.monotonic() + skipped - at_start
         SystemClock.sleep = sleep
+
+
+class TwoClusters(AdvisedLab):
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        made = json.loads((folder / "made.json").read_text())
+        self.options = made["options"]
+        self.orders = made["orders"]
+        self.billing = made["billing"]
+        self.billing_group = made["billing_group"]
+        self.is_fresh = False
+        os.environ.pop("AWS_PROFILE", None)
+        os.environ.update(HSMCTL_CONTEXT="decoy", COLUMNS="1000", AWS_PAGER="")
+
+    def restore(self) -> None:
+        """Go back to the healthy lab, with some minutes of metrics and without a memory of problems."""
+        parts = ("state",) if self.is_fresh else _PARTS
+        if not self.is_fresh:
+            LabProgram(self.files.path).stop()
+        for part in parts:
+            shutil.rmtree(self.folder / part)
+            shell(f"cp -a saved/{part} {part}")
+        shutil.copy(self.folder / "saved/config.toml", self.folder)
+        for name in ("case.json", "decoy-used"):
+            (self.folder / name).unlink(missing_ok=True)
+        if not self.is_fresh:
+            hsmctl(f"lab up {self.options}")
+            self.skip(4 * 60)
+        self.is_fresh = False
+
+    @property
+    def subnet(self) -> str:
+        subnets = LabProgram(self.files.path).status().subnets
+        return subnets[min(subnets)]
+
+    def add_settings(self, lines: str) -> None:
+        Rehearsal(self.folder, {}).add_settings(lines)
 
 
 @contextmanager
