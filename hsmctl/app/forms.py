@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from hsmctl.app.cluster_clients import check_clients
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, words
 from hsmctl.app.form_labels import field_help, field_label, form_title
 from hsmctl.app.plans import blocked_zones, end_if_parked, playbook_of, with_guards, with_warnings
@@ -84,6 +85,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         with_warnings=with_warnings,
         with_guards=with_guards,
         end_if_parked=end_if_parked,
+        check_clients=check_clients,
         blocked_zones=blocked_zones,
         out=Output(stdout=out, stderr=out, environ={}),
         environ={},

@@ -14,6 +14,7 @@ import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
+from hsmctl.app.cluster_clients import check_clients
 from hsmctl.app.plans import (
     blocked_zones,
     end_if_parked,
@@ -208,6 +209,7 @@ def run(
         with_warnings=with_warnings,
         with_guards=with_guards,
         end_if_parked=end_if_parked,
+        check_clients=check_clients,
         blocked_zones=blocked_zones,
         with_clients=with_clients,
         next_command=next_command,

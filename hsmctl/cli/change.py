@@ -9,6 +9,7 @@ characters of the id that it destroys, at the terminal or as `--confirm XXXXXX`;
 from __future__ import annotations
 
 import functools
+import re
 import sys
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -36,6 +37,7 @@ from hsmctl.cli.change_view import (
     plan_document,
     plan_lines,
     plan_view,
+    short_plan_lines,
 )
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Rare
@@ -45,8 +47,10 @@ from hsmctl.cli.verb import LONG
 
 T = TypeVar("T")
 
-_REPEATED_AFTER = timedelta(seconds=30)
-"""How often the same progress message is repeated during a long step."""
+_FIRST_PAUSE = timedelta(seconds=30)
+_LONGEST_PAUSE = timedelta(minutes=5)
+"""A long step repeats its message after pauses that double between these two; `-o wide` keeps the first."""
+_NUMBER = re.compile(r"\b\d[\d,]*\b")
 _STEPS_PER_LINE = 50
 """How often the progress of a summarized plan is reported."""
 
@@ -154,8 +158,7 @@ def run_change(
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(plan_view(plan, session.out.runnable), plan_document(plan), region=plan.region, code=code)
     shown = plan if session.out.format is Format.WIDE else summarize_plan(plan)
-    for line in plan_lines(session.out.runnable(folded_document(shown)), session.cluster_names()):
-        session.out.say(clipped(line))
+    _say_plan(session, shown)
     from hsmctl.change.operations import check_preconditions
 
     check_preconditions(shown)
@@ -170,6 +173,18 @@ def run_change(
     finished = run_with_progress(session, events)
     warnings = settle_settings(session, plan, save=False)
     return session.show(CHANGE, completed(session, finished, plan), region=plan.region, warnings=warnings)
+
+
+def _say_plan(session: Session, plan: Plan) -> None:
+    """Write the plan before it runs. The short form leaves out the first failed check, which the error is about."""
+    names = session.cluster_names()
+    shown = session.out.runnable(plan)
+    if session.out.format is Format.WIDE:
+        lines = plan_lines(folded_document(shown), names)
+    else:
+        lines = short_plan_lines(shown, names, left_out=shown.unmet[:1])
+    for line in lines:
+        session.out.say(clipped(line))
 
 
 def _with_saving(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
@@ -317,7 +332,7 @@ class _Narrator:
             case StepProgress(_, text, elapsed, usual):
                 if self._skips_text:  # the first text of such a step repeats what the step does
                     self._skips_text = False
-                elif text != self._text or elapsed - self._shown_at >= _REPEATED_AFTER:
+                elif self._is_due(text, elapsed):
                     self._text = text
                     self._shown_at = elapsed
                     self._say("    " + text + _duration_note(elapsed, usual))
@@ -325,6 +340,14 @@ class _Narrator:
                 return
             case _:
                 assert_never(event)
+
+    def _is_due(self, text: str, elapsed: timedelta) -> bool:
+        """Return whether to show a message. Other numbers in the same sentence are no news, unless output is wide."""
+        pause = elapsed - self._shown_at
+        if self.session.out.format is Format.WIDE:
+            return text != self._text or pause >= _FIRST_PAUSE
+        is_news = _NUMBER.sub("", text) != _NUMBER.sub("", self._text)
+        return is_news or pause >= min(max(_FIRST_PAUSE, self._shown_at), _LONGEST_PAUSE)
 
     def note_risk(self) -> None:
         """Let the command's last words begin with the danger that the operation leaves, if any."""

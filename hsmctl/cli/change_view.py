@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
@@ -12,6 +12,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clipped, lasting
 from hsmctl.change.rules.event import OperationFinished
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
+from hsmctl.change.rules.plan_checks import fold_checks
 from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
 from hsmctl.cli.view import Page, View
@@ -162,16 +163,48 @@ def _precondition(precondition: Precondition) -> PreconditionRow:
     )
 
 
-def plan_lines(plan: PlanShown, names: ClusterNames, *, wide: bool = False) -> Iterator[str]:
-    """Yield the plan as text; `wide` adds how the result of each safety check is known."""
-    yield " ".join(map(names.full, plan.title.split(" ")))
-    if plan.cluster_id and plan.cluster_id not in plan.title.split(" "):
-        yield f"  in {names.full(plan.cluster_id)}"
+def plan_lines(plan: PlanShown, names: ClusterNames) -> Iterator[str]:
+    """Yield the whole plan as text, with every safety check and how its result is known."""
+    yield from _title_lines(plan, names)
     # All removals have the same preconditions: the text lists each once, the document lists them for each step.
     of_steps = (precondition for step in plan.steps for precondition in step.preconditions)
     for precondition in dict.fromkeys((*plan.preconditions, *of_steps)):
-        yield from _precondition_lines(precondition, wide=wide)
+        yield from _precondition_lines(precondition, wide=True)
     yield from map(_step_line, plan.steps)
+    yield from _closing_lines(plan)
+
+
+def short_plan_lines(plan: Plan, names: ClusterNames, left_out: Sequence[Precondition] = ()) -> Iterator[str]:
+    """Yield what needs a decision, one line for the checks that passed, and the steps unless the plan is refused.
+
+    `left_out` are failed checks that the caller reports itself.
+    """
+    document = folded_document(plan)
+    checks = fold_checks(plan)
+    yield from _title_lines(document, names)
+    for check in checks.for_decision:
+        if (check.what, check.why) not in [(other.what, other.why) for other in left_out]:
+            yield from _precondition_lines(_precondition(check), wide=False)
+    if len(checks.passed) == 1:
+        yield from _precondition_lines(_precondition(checks.passed[0]), wide=False)
+    elif checks.passed:
+        other = "other " if checks.for_decision else ""
+        yield f"  {Mark.REPORTED.glyph} {len(checks.passed)} {other}safety checks passed (-o wide lists them)"
+    yield from (f"  {Mark.UNREADABLE.glyph} {limit}" for limit in checks.limits)
+    for check in checks.partial:
+        yield from _precondition_lines(_precondition(check), wide=False)
+    if document.ready:
+        yield from map(_step_line, document.steps)
+    yield from _closing_lines(document)
+
+
+def _title_lines(plan: PlanShown, names: ClusterNames) -> Iterator[str]:
+    yield " ".join(map(names.full, plan.title.split(" ")))
+    if plan.cluster_id and plan.cluster_id not in plan.title.split(" "):
+        yield f"  in {names.full(plan.cluster_id)}"
+
+
+def _closing_lines(plan: PlanShown) -> Iterator[str]:
     for warning in dict.fromkeys(plan.warnings):
         yield from advice_lines("warning: ", warning)
     if plan.cost:
@@ -188,26 +221,28 @@ def _step_line(step: StepRow) -> str:
 
 
 def _dry_run_lines(plan: PlanShown, page: Page) -> Iterator[str]:
-    if page.wide:
-        yield from plan_lines(plan, page.clusters, wide=True)
-    else:
-        yield from map(clipped, plan_lines(plan, page.clusters))
+    yield from plan_lines(plan, page.clusters)
+    yield _how_to_apply(plan)
+
+
+def _how_to_apply(plan: PlanShown) -> str:
     advice = "run it without --dry-run"
     if not plan.ready:
         advice = f"fix the failed checks, then {advice}"
     if plan.confirmation:
         advice += f" and confirm with {plan.confirmation}"
-    yield f"Nothing was changed. To apply the plan, {advice}"
+    return f"Nothing was changed. To apply the plan, {advice}"
 
 
-def plan_view(plan: Plan, runnable: Callable[[PlanShown], PlanShown]) -> View[PlanShown]:
-    """Return the view of a dry run. Its text folds waits and sums up keys; `-o wide` and JSON have every step."""
+def plan_view(plan: Plan, runnable: Callable[[Plan], Plan]) -> View[PlanShown]:
+    """Return the view of a dry run. Its text folds checks and waits, and sums up keys; `-o wide` and JSON have all."""
 
     def lines(document: PlanShown, page: Page) -> Iterator[str]:
         if page.wide:
             yield from _dry_run_lines(document, page)
             return
-        yield from _dry_run_lines(runnable(folded_document(summarize_plan(plan))), page)
+        yield from map(clipped, short_plan_lines(runnable(summarize_plan(plan)), page.clusters))
+        yield _how_to_apply(document)
         if is_summarized(plan):
             yield "To list every key, add -o wide"
 
@@ -228,7 +263,7 @@ def _precondition_lines(precondition: PreconditionRow, *, wide: bool) -> Iterato
     line = f"  {_precondition_mark(precondition).glyph} {precondition.problem or precondition.what}"
     if precondition.why:
         separator = ";" if precondition.holds else ":"
-        line += f"{separator} {precondition.why}"
+        line += f"{separator} " + precondition.why
     if wide:
         line += f" [{precondition.grade}]"
     yield line

@@ -9,7 +9,7 @@ from hsmctl.base.command import advice_lines
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 
-MORE_IN_WIDE = "All evidence and steps: -o wide"
+MORE_IN_WIDE = "Evidence: -o wide"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,9 +30,9 @@ def problem_lines(problems: Iterable[ProblemText]) -> Iterator[str]:
     for problem in _merge_places(problems):
         headline = problem.says
         if problem.places:
-            headline = f"{', '.join(problem.places)}: {headline}"
-        yield f"{problem.mark.glyph} {headline}"
-        yield from (f"  {note}" for note in problem.notes if note)
+            headline = f"{', '.join(problem.places)}: " + headline
+        yield f"{problem.mark.glyph} " + headline
+        yield from ("  " + note for note in problem.notes if note)
         yield from _step_lines(problem.steps)
 
 

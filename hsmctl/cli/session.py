@@ -27,10 +27,12 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.account import Account
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.base.evidence import Outcome
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.client_options import ClientOptions
     from hsmctl.change.rules.interlock import SafetyCheck
     from hsmctl.change.rules.plan import Plan
+    from hsmctl.host.rules.client_check import ClientFinding
     from hsmctl.token.rules.replica import Replica
 
 T = TypeVar("T")
@@ -51,6 +53,8 @@ class Session:
     """Adds what other areas have to say about a plan."""
     with_guards: Callable[[Connection, Plan, Mapping[SafetyCheck, str]], Plan]
     """Adds the checks of keys and network paths to a plan that adds or deletes HSMs, with the operator's waivers."""
+    check_clients: Callable[[Connection, Cluster, float], dict[str, Outcome[tuple[ClientFinding, ...]]]] = lambda *_: {}
+    """Checks the client hosts of a cluster within so many seconds."""
     blocked_zones: Callable[[Connection, Cluster], Mapping[str, int]] = lambda _, __: {}
     """Counts by zone the clients that could not reach a new HSM there."""
     with_clients: Callable[[Connection, Plan, ClientOptions], Plan] = lambda _, plan, __: plan

@@ -42,6 +42,7 @@ from hsmctl.status.rules.unfinished import UnfinishedWork, beside, named_by, of_
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.check_sources import is_only_counted, required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.owner_passwords import password_command
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
@@ -116,7 +117,7 @@ class StatusChecks(Service):
             Conflict: a named cluster does not exist.
         """
         deadline = self.clock.monotonic() + options.seconds
-        clusters = within(lambda: self._clusters(options.ids), "CloudHSM", clock=self.clock, deadline=deadline)
+        clusters = within(lambda: self.clusters(options.ids), "CloudHSM", clock=self.clock, deadline=deadline)
         return self.judge(clusters, options, deadline, self.plane.backups)
 
     def judge(
@@ -166,12 +167,14 @@ class StatusChecks(Service):
                 **shared_facts,
                 **facts_by_cluster[cluster.cluster_id],
             )
-            statuses.append(self._status(facts, options, deadline))
+            statuses.append(self.evaluate(facts, options, deadline))
         return worst_first(statuses)
 
-    def _status(self, facts: Facts, options: StatusOptions, deadline: float) -> ClusterStatus:
+    def evaluate(self, facts: Facts, options: StatusOptions, deadline: float) -> ClusterStatus:
         """Evaluate the facts. Only of HSMs without metrics it is asked whether they are new."""
-        facts = replace(facts, refused_passwords=self._refused_passwords(facts, deadline))
+        store_passwords = password_command(self.connection, facts.cluster.cluster_id, facts.situation.unlisted_owners)
+        refused_passwords = self._refused_passwords(facts, deadline)
+        facts = replace(facts, refused_passwords=refused_passwords, password_command=store_passwords)
         status = cluster_status(facts, options.oldest_backup)
         silent = frozenset(hsm_id for problem in status.problems for hsm_id in hsms_without_metrics(problem, facts))
         if not silent:
@@ -209,7 +212,7 @@ class StatusChecks(Service):
         interrupted = self.use(UnfinishedWorkFinder).interrupted(all_operations)
         return _Journal(interrupted, earlier_actions(records, all_operations))
 
-    def _clusters(self, names: Sequence[str]) -> list[Cluster]:
+    def clusters(self, names: Sequence[str]) -> list[Cluster]:
         """Return the clusters with these ids or names; without any, those of the context that are not deleted."""
         if not all(map(is_id, names)):
             clusters = self._read_clusters(())  # AWS cannot be asked for a name

@@ -36,6 +36,7 @@ from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Sighting
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
+from hsmctl.sync.owner_passwords import password_command
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -310,6 +311,8 @@ class EvidenceChecks(Service):
             situation = replace(situation, hold=self.connection.holds.of(cluster.cluster_id))
         except HsmctlError as error:
             _logger.info("the journal or the holds were not read: %s", error)
+        store_passwords = password_command(self.connection, cluster.cluster_id, situation.unlisted_owners)
+        situation = replace(situation, password_command=store_passwords)
         new_ids = situation.new_hsm_ids
         findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in report.findings]
         return replace(report, findings=with_next_steps(findings, situation))

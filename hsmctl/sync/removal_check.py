@@ -18,25 +18,22 @@ from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.hsm_steps import deletions_from
 from hsmctl.cluster.rules.safety_checks import awaiting_new_counts, has_keys
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Service, is_stored
-from hsmctl.host.rules.user import KMS_USER, HsmUser
-from hsmctl.password.places import PasswordPlaces
+from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.observation import Finding, Topic
+from hsmctl.state.rules.observation import Finding, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.owner_passwords import password_command
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.evidence.key_events import has_key_changes
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.last_copy import (
-    CopyAtRisk,
     LastCopyInputs,
     RemovalRisks,
     copies_at_risk,
@@ -44,7 +41,7 @@ from hsmctl.sync.rules.last_copy import (
     no_last_copy,
     uneven_copies,
     unlisted_copies,
-    unseen_loss_warnings,
+    unlisted_owners,
     user_remains,
     why_incomplete,
     with_earlier_waiver,
@@ -71,7 +68,7 @@ class RemovalCheck(Service):
         if not has_keys(cluster):
             return plan
         last_copy_reason = waivers.get(SafetyCheck.LAST_COPY, "")
-        risks = self._risks(cluster, _leaving_hsm_ids(deletions[0], plan), for_plan=True)
+        risks = self._risks(cluster, _leaving_hsm_ids(deletions[0], plan))
         unchecked_reason = waivers.get(SafetyCheck.COUNTS) or last_copy_reason
         steps = []
         for step in plan.steps:
@@ -83,8 +80,7 @@ class RemovalCheck(Service):
                 steps.append(checked_step)
             else:
                 steps.append(step)
-        warnings = (*plan.warnings, *unseen_loss_warnings(risks))
-        return replace(plan, steps=tuple(steps), warnings=warnings).waiving({LAST_COPY_WAIVER: last_copy_reason})
+        return replace(plan, steps=tuple(steps)).waiving({LAST_COPY_WAIVER: last_copy_reason})
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
@@ -103,12 +99,12 @@ class RemovalCheck(Service):
             risks = self._risks(cluster, inputs.leaving)
         return with_earlier_waiver(no_last_copy(cluster.cluster_id, risks, inputs), planned)
 
-    def _risks(self, cluster: Cluster, hsm_ids: Collection[str], *, for_plan: bool = False) -> RemovalRisks:
+    def _risks(self, cluster: Cluster, hsm_ids: Collection[str]) -> RemovalRisks:
         """Return what the removal of these HSMs can destroy, by a new check and the problems that it leaves open."""
         leaving = {*hsm_ids} - {hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed}
         if not leaving:
             return RemovalRisks(basis="AWS could not create it, so it holds no keys")
-        return _Search(self, cluster, leaving).risks(for_plan=for_plan)
+        return _Search(self, cluster, leaving).risks()
 
 
 class _Search:
@@ -123,8 +119,8 @@ class _Search:
         self._failure = ""
         self._obstacle = ""
 
-    def risks(self, *, for_plan: bool) -> RemovalRisks:
-        """Search until nothing is at risk, or waiting cannot help. Only a plan has warnings."""
+    def risks(self) -> RemovalRisks:
+        """Search until nothing is at risk, or waiting cannot help."""
         began = self._service.clock.now()
         first_listed: dict[str, int] = {}
         shown_ids: set[str] = set()
@@ -152,13 +148,15 @@ class _Search:
                 break
             PROGRESS.debug("waiting for AWS to copy %s", counted(len(at_risk), "new key"))
             self._service.clock.sleep(self._service.connection.poll_interval)
-        copies = [
-            *copies_at_risk(at_risk, report, self._leaving, began),
-            *unlisted_copies(self._open_problems(report), report.evidence, self._leaving, self._service.clock.now()),
-        ]
+        copies = list(copies_at_risk(at_risk, report, self._leaving, began))
+        owners = unlisted_owners(report.evidence, self._observations(report), self._service.clock.now())
+        if owners is not None:
+            copies = [*unlisted_copies(self._open_problems(report), report, self._leaving, owners), *copies]
         if self._lists_keys and not self._failure:  # only the counts can show a key that nobody lists
             self._failure = report.evidence.failures.get(EvidenceLevel.CONTROL, "")
-        owners_to_list = self._owners_to_list(at_risk, copies, report.evidence)
+        owners_to_list = self._owners_to_list(at_risk, report.evidence)
+        if owners and any(copy.is_unlisted for copy in copies):
+            owners_to_list = owners
         return RemovalRisks(
             copies=tuple(dict.fromkeys(copies)),
             basis=self._basis(report),
@@ -167,31 +165,8 @@ class _Search:
             owners_to_list=owners_to_list,
             obstacle=self._obstacle,
             rests_on_counts=report.evidence.keys is None or bool(report.evidence.unlisted_owners),
-            may_hide_loss=for_plan and self._may_hide_loss(report.evidence),
-            password_command=self._password_command(owners_to_list or report.evidence.unlisted_owners),
+            password_command=password_command(self._service.connection, self._cluster.cluster_id, owners_to_list),
         )
-
-    def _password_command(self, owners: Collection[str]) -> str:
-        """Return the command that stores these owners' passwords; none helps for KMS, or without a first user."""
-        users = sorted({*owners} - {KMS_USER})
-        if not users or not self._service.connection.context_of(self._cluster).user:
-            return ""
-        return self._service.use(PasswordPlaces).missing_place_command(self._cluster.cluster_id, *users)
-
-    def _may_hide_loss(self, evidence: ClusterEvidence) -> bool:
-        """Whether to warn of keys that nobody lists. Two that are on different HSMs leave the counts equal.
-
-        If no further password would help, counts that are equal while no key comes or goes have to be enough.
-        """
-        if evidence.key_scope and evidence.key_scope.complete:
-            return False
-        if evidence.key_scope and {*evidence.unlisted_owners} - {KMS_USER}:
-            return True
-        counts = {sample.value for samples in evidence.series.get(KEY_METRIC, {}).values() for sample in samples}
-        if len(counts) != 1:
-            return True
-        logs = self._service.use(EvidenceChecks).logs(evidence, evidence.active, SETTLED, None)
-        return len(logs) < len(evidence.active) or has_key_changes(logs)
 
     def _check(self) -> CoverageReport:
         """Run the deepest sync check possible: users need only a client host, keys also a stored login."""
@@ -219,7 +194,11 @@ class _Search:
         return [problem for problem in problems if _reference(problem.finding) not in just_made]
 
     def _open_problems(self, report: CoverageReport) -> Sequence[OpenProblem]:
-        """Return the cluster's open problems, including those of this report even if it could not be stored."""
+        looks = self._observations(report)
+        return without_outdated_holders(open_problems(looks, self._cluster, self._service.clock.now()), looks)
+
+    def _observations(self, report: CoverageReport) -> Sequence[Observation]:
+        """Return the cluster's observations, including that of this report even if it could not be stored."""
         history = self._service.connection.history
         now = self._service.clock.now()
         try:
@@ -230,7 +209,7 @@ class _Search:
         own_look = report.observation
         if own_look and not any(look.at == own_look.at and look.follows == own_look.follows for look in looks):
             looks = (*looks, own_look)
-        return without_outdated_holders(open_problems(looks, self._cluster, now), looks)
+        return looks
 
     def _read_each_hsm(self, problems: Sequence[OpenProblem], evidence: ClusterEvidence) -> None:
         """Read the HSMs one by one and store the result. A login or host that has just failed is not tried again."""
@@ -265,12 +244,8 @@ class _Search:
             return _PAUSES
         return 0
 
-    def _owners_to_list(
-        self, at_risk: Sequence[OpenProblem], copies: Sequence[CopyAtRisk], evidence: ClusterEvidence
-    ) -> tuple[str, ...]:
-        """Return whose keys must be listed: every owner's for counts and unlisted keys, else only the keys' own."""
-        if any(copy.is_unlisted for copy in copies):
-            return evidence.unlisted_owners
+    def _owners_to_list(self, at_risk: Sequence[OpenProblem], evidence: ClusterEvidence) -> tuple[str, ...]:
+        """Return whose keys must be listed: every owner's if only counts can show a key, else the keys' own."""
         if evidence.keys is None:
             return ()
         key_users = {problem.finding.subject.name for problem in at_risk}

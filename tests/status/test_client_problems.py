@@ -280,12 +280,10 @@ def test_the_repair_of_all_hosts_keeps_a_tunnel():
     assert world.clients.hosts["app2"] == ("127.0.0.1",)
 
 
-def test_status_counts_the_hosts_that_it_did_not_check():
+def test_status_says_that_it_did_not_check_the_hosts():
     _, typed = stranded()
-    assert (
-        f"Did not check 2 client hosts (run hsmctl client check --cluster {CLUSTER}" in typed("status --no-reach").out
-    )
-    assert "Did not check 1 client host " in typed("status --host --no-reach").out
+    assert "Skipped client hosts" in typed("status --no-reach").out
+    assert "Skipped the set-up of client hosts" in typed("status --host --no-reach").out
 
 
 def test_a_host_that_cannot_connect_is_not_hidden_by_the_next():

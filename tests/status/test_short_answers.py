@@ -39,7 +39,7 @@ class Region(World):
 
 
 def problem_lines(world):
-    return hsmctl(world, "status").out.split("\n\n")[2].splitlines()
+    return hsmctl(world, "status").out.split("\n\n")[-2].splitlines()
 
 
 @pytest.mark.parametrize(

@@ -36,7 +36,7 @@ def status(here: World, *words: str, folder: Path = SCRATCH) -> Ran:
 def test_a_healthy_cluster_has_no_problems_in_the_output() -> None:
     ran = status(world())
     assert ran.code == ExitCode.OK
-    assert ran.out == "✓ No problems in 1 cluster. Skipped users, quorum and trust anchors (add --host).\n"
+    assert ran.out == "✓ No problems in 1 cluster. Skipped client hosts, and only counted keys and users (add --all).\n"
     row = status(world(), "-o", "wide").out.splitlines()[3]
     assert all(part in row for part in ("ACTIVE", "3/3 a:1 b:1 c:1", "✓ 5", "✓ 4 h"))
 
@@ -61,14 +61,14 @@ def test_a_failed_source_only_makes_the_answer_partial() -> None:
     ran = status(here)
     assert ran.code == ExitCode.PARTIAL
     assert "unknown results in 1 cluster" in ran.out
-    assert "✓ 4 h" in ran.out
+    assert "✓ 4 h" in status(here, "-o", "wide").out
 
 
 def test_monitoring_gets_one_line() -> None:
     ran = status(world(), "-o", "nagios")
     assert (ran.code, ran.out) == (
         0,
-        "LAB STATUS OK - No problems in 1 cluster. Skipped users, quorum and trust anchors (add --host)"
+        "LAB STATUS OK - No problems in 1 cluster. Skipped client hosts, and only counted keys and users (add --all)"
         " | clusters=1 hsms_active=3 hsms=3 critical=0 warning=0 unknown=0\n",
     )
     here = world()
@@ -81,7 +81,7 @@ def test_status_shows_what_the_last_sync_check_found_and_says_what_it_did_not_as
     here = world()
     del here.consoles.cluster.users[HSMS[1]]["crypto_user"]
     ran = status(here)
-    assert (ran.code, "Skipped users" in ran.out) == (ExitCode.OK, True)
+    assert (ran.code, "only counted keys and users" in ran.out) == (ExitCode.OK, True)
     assert hsmctl(here, "sync", "check", "--via", "host").code == ExitCode.NO
     here.clock.sleep(7_200)
     ran = status(here)
@@ -91,7 +91,7 @@ def test_status_shows_what_the_last_sync_check_found_and_says_what_it_did_not_as
     )
     assert "hsmctl_last_sync_check_time_seconds" in _metrics(here)
     ran = status(here, "--host")
-    assert (ran.code, "Skipped key values and attributes" in ran.out) == (ExitCode.NO, True)
+    assert (ran.code, "only counted keys (add --all)" in ran.out) == (ExitCode.NO, True)
 
 
 def _metrics(here: World) -> str:

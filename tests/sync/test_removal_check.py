@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from dataclasses import replace
 from datetime import timedelta
@@ -23,7 +22,6 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
-from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Finding, Observation, Scope, keys_of
@@ -35,6 +33,7 @@ from hsmctl.token.rules.key import Identity, ObjectClass
 
 UNEQUAL = "--allow-unequal test"
 LAST_COPY = "--allow-last-copy test"
+WIDE = "-o wide"
 PARK = "cluster scale --to 0 --allow-outage test --allow-single-az test"
 
 
@@ -123,7 +122,7 @@ def test_a_check_that_fails_is_unknown_and_clears_nothing(world, stored, fault):
 def test_without_a_stored_login_an_earlier_check_counts_until_a_later_one_passes(world, stored):
     line = f"hsm remove {SICK} {UNEQUAL}"
     list_keys(world, "sole", "lacking")
-    assert "keys were not checked" in planned(world, world.context, line).out
+    assert "keys were not checked" in planned(world, world.context, f"{line} {WIDE}").out
     hsmctl(world, "sync", "check", context=world.context)
     list_keys(world, "sole", "lacking", coverage="full")
     world.clock.sleep(timedelta(days=3).total_seconds())
@@ -343,7 +342,7 @@ def test_counts_show_nothing_until_every_owner_is_listed_and_the_refusal_says_wh
     line = f"hsm remove {SICK} {UNEQUAL}"
     refused = planned(world, stored, line)
     assert refused.code == ExitCode.CONFLICT
-    for way_forward in ("config set passwords.bob", "Linux namespaces", "AWS Support", "--allow-last-copy"):
+    for way_forward in ("config set passwords.bob", "--allow-last-copy"):
         assert way_forward in refused.out
     assert planned(world, replace(stored, crypto_users=("bob",), passwords={"bob": stored.password}), line).code == 0
 
@@ -351,19 +350,24 @@ def test_counts_show_nothing_until_every_owner_is_listed_and_the_refusal_says_wh
 def test_the_plan_names_the_users_whose_keys_were_not_listed(world, stored):
     add_bob(world)
     line = f"hsm remove {SICK}"
-    assert "the keys of bob were not listed" in planned(world, stored, line).out
-    assert f"the keys of bob, {USER} were not listed" in planned(world, world.context, line).out
+    assert "? The keys of bob are only counted. The counts agree." in planned(world, stored, line).out
+    assert f"? The keys of bob, {USER} are only counted." in planned(world, world.context, line).out
     list_keys(world, "sole")
-    assert "the keys of bob were not listed" in planned(world, stored, line).out
+    refused = planned(world, stored, line)
+    for words in ("the keys of bob were not listed", "Linux namespaces", "AWS Support", "--allow-last-copy"):
+        assert words in refused.out
 
 
 @pytest.mark.parametrize("busy", [False, True])
-def test_unlisted_keys_get_a_warning_if_the_counts_can_miss_their_loss(world, stored, busy):
+def test_unlisted_keys_get_one_line_and_no_warning(world, stored, busy):
     add_bob(world)
     if busy:
         world.estate.keys |= {A: (500.0, 510.0) * 15, B: (505.0,) * 30, C: (510.0, 500.0) * 15}
     ran = planned(world, stored, f"hsm remove {SICK}")
-    assert ("keys of bob that no remaining HSM has would be lost" in " ".join((ran.out + ran.err).split())) == busy
+    assert ran.code == ExitCode.OK
+    assert [line for line in ran.out.splitlines() if "bob" in line or "?" in line] == [
+        "  ? The keys of bob are only counted. The counts agree."
+    ]
 
 
 def test_a_user_that_only_an_unreached_hsm_counts_is_a_last_copy(world):
@@ -503,12 +507,12 @@ def has_an_unlisted_key(world):
 
 
 def test_a_dry_run_says_that_newer_counts_are_still_to_be_checked(world, stored):
-    assert "still to be checked" not in planned(world, stored, f"hsm remove {SICK}").out
+    assert "still to be checked" not in planned(world, stored, f"hsm remove {SICK} {WIDE}").out
     has_an_unlisted_key(world)
-    ran = planned(world, stored, f"hsm remove {SICK}")
+    ran = planned(world, stored, f"hsm remove {SICK} {WIDE}")
     assert (ran.code, "still to be checked" in ran.out) == (0, True)
     idle_lab = replace(stored, kind=ContextKind.LAB)
-    assert "still to be checked" not in planned(world, idle_lab, f"hsm remove {SICK}").out
+    assert "still to be checked" not in planned(world, idle_lab, f"hsm remove {SICK} {WIDE}").out
 
 
 @pytest.mark.parametrize("waivers", [{}, {SafetyCheck.COUNTS: "test"}])
@@ -530,7 +534,7 @@ def test_a_deletion_waits_for_counts_that_show_the_loss_of_an_unlisted_key(world
 
 def test_removing_a_failed_hsm_waits_for_no_counts_if_every_users_keys_were_listed(world, stored):
     world.consoles.cluster.connected.discard(SICK)
-    ran = planned(world, stored, f"hsm remove {SICK} {UNEQUAL}")
+    ran = planned(world, stored, f"hsm remove {SICK} {UNEQUAL} {WIDE}")
     assert ran.code == 0
     assert "still to be checked" not in ran.out
 
@@ -559,7 +563,7 @@ def test_counts_that_stay_older_than_the_deletion_need_allow_unequal(world, stor
 
 def test_a_replacement_that_needs_the_waiver_does_not_wait_for_the_old_hsm(world, stored) -> None:
     world.estate.keys[SICK] = ()
-    refused = planned(world, stored, f"hsm replace {SICK}")
+    refused = planned(world, stored, f"hsm replace {SICK} {WIDE}")
     assert "--allow-unequal" in refused.out + refused.err
     assert "the new HSM holds as many token keys as those that remain" in refused.out
 
@@ -575,49 +579,15 @@ def test_a_reason_typed_into_the_plan_reaches_the_checks_before_the_deletion(wor
     assert typed_inputs == given_inputs
 
 
-@pytest.mark.parametrize("sign", ["one change of the counts", "a logged change"])
-def test_a_cluster_that_has_just_become_busy_gets_the_warning_and_needs_no_waiver(world, stored, sign):
-    add_bob(world)
-    if sign == "a logged change":
-        made = AuditEntry(at=world.clock.now(), sequence=1, opcode="CN_GENERATE_KEY", code=0, response="", handles=(9,))
-        world.audit.logs[A] = [made]
-    else:
-        world.estate.keys |= dict.fromkeys((A, B, C), (5.0, 5.0, 9.0))
-    ran = planned(world, stored, f"hsm remove {SICK}")
-    assert ran.code == 0
-    assert re.search("warning: keys of bob .* config set .*passwords.bob", ran.out)
-
-
 def test_the_check_for_a_last_copy_has_a_tick_only_if_every_user_was_listed(world, stored):
-    assert "✓ no key or user is known" in planned(world, stored, f"hsm remove {SICK}").out
+    assert "✓ no key or user is known" in planned(world, stored, f"hsm remove {SICK} {WIDE}").out
     add_bob(world)
-    assert "? no key or user is known" in planned(world, stored, f"hsm remove {SICK}").out
+    assert "? no key or user is known" in planned(world, stored, f"hsm remove {SICK} {WIDE}").out
 
 
-def test_counts_that_can_miss_a_gap_have_no_tick_and_no_warning_if_all_keys_were_listed(world, stored):
+def test_counts_that_can_miss_a_gap_are_shown_only_in_wide_if_all_keys_were_listed(world, stored):
     world.estate.keys |= {A: (500.0, 510.0) * 15, B: (505.0,) * 30, C: (510.0, 500.0) * 15}
-    out = planned(world, stored, f"hsm remove {SICK}").out
+    assert "?" not in planned(world, stored, f"hsm remove {SICK}").out
+    out = planned(world, stored, f"hsm remove {SICK} {WIDE}").out
     assert "? no ACTIVE HSM stays behind" in out
     assert "? the remaining HSMs hold" in out
-    assert "would be lost" not in out
-
-
-def test_equal_counts_on_a_quiet_cluster_do_not_vouch_for_unlisted_keys(world, stored):
-    add_bob(world)
-    world.estate.keys |= dict.fromkeys((A, B, C), (9.0,) * 30)
-    ran = planned(world, stored, f"hsm remove {SICK}")
-    assert ran.code == 0
-    assert re.search("warning: keys of bob .* config set .*passwords.bob", ran.out)
-
-
-@pytest.mark.parametrize(
-    ("last_count", "is_logged", "warns"), [(9.0, False, False), (10.0, False, True), (9.0, True, True)]
-)
-def test_the_keys_of_kms_get_the_warning_only_while_keys_come_or_go(world, stored, last_count, is_logged, warns):
-    for users in world.consoles.cluster.users.values():
-        users["kmsuser"] = users[USER]
-    world.estate.keys |= dict.fromkeys((A, B, C), (9.0, 9.0, last_count))
-    if is_logged:
-        made = AuditEntry(at=world.clock.now(), sequence=1, opcode="CN_GENERATE_KEY", code=0, response="", handles=(9,))
-        world.audit.logs[A] = [made]
-    assert ("warning: keys of kmsuser" in planned(world, stored, f"hsm remove {SICK}").out) is warns

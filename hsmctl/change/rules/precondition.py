@@ -11,6 +11,8 @@ from hsmctl.change.rules.interlock import REASON_INPUTS
 
 WAITS_FOR = "waits_for"
 """The input of a check whose reader can take minutes; its value says what it waits for."""
+LIMIT = "limit"
+"""The input of a check that is made only in part in every run; its value says in a sentence what is left out."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,6 +52,11 @@ class Precondition:
     def fingerprint(self) -> str:
         """Return the SHA-256 that the operator must compare, if any."""
         return self.inputs.get("compared_sha256", "")
+
+    @property
+    def limit(self) -> str:
+        """Return what it leaves out in every run, if anything."""
+        return self.inputs.get(LIMIT, "")
 
     @property
     def met(self) -> bool:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import chain
 from typing import TYPE_CHECKING
 
 import click
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.change import ChangeOptions, changes, run_change
-from hsmctl.cli.change_view import PlanShown, plan_document, plan_lines
+from hsmctl.cli.change_view import PlanShown, plan_document, plan_lines, short_plan_lines
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
@@ -40,7 +42,9 @@ def plan(session: Session, wanted: IntegrationOptions) -> int:
     planned = _plans(session).apply(wanted)
     made = session.connection.operations.with_preconditions(planned.plan)
     document = IntegrationPlanShown(plan=plan_document(made), files=planned.differences)
-    return session.show(PLAN, document, code=ExitCode.CONFLICT if made.unmet else ExitCode.OK)
+    return session.show(
+        _view(session.out.runnable(made)), document, code=ExitCode.CONFLICT if made.unmet else ExitCode.OK
+    )
 
 
 @verb(
@@ -76,12 +80,27 @@ def _plans(session: Session) -> IntegrationPlans:
     return session.connection.use(IntegrationPlans)
 
 
+def _view(made: Plan) -> View[IntegrationPlanShown]:
+    """Return the view of this plan, whose checks are folded unless the page is wide."""
+
+    def lines(shown: IntegrationPlanShown, page: Page) -> Iterator[str]:
+        if page.wide:
+            return _lines(shown, page)
+        return chain(_file_lines(shown), short_plan_lines(made, page.clusters))
+
+    return replace(PLAN, lines=lines)
+
+
 def _lines(shown: IntegrationPlanShown, page: Page) -> Iterator[str]:
+    yield from _file_lines(shown)
+    yield from plan_lines(shown.plan, page.clusters)
+
+
+def _file_lines(shown: IntegrationPlanShown) -> Iterator[str]:
     for path, difference in shown.files.items():
         yield path
         yield from (f"  {line.expandtabs(4)}" for line in difference.splitlines())
         yield ""
-    yield from plan_lines(shown.plan, page.clusters)
 
 
 PLAN: View[IntegrationPlanShown] = View(

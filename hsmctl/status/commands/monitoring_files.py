@@ -178,7 +178,7 @@ def print_rules(
     if sns_topic is not None:
         cluster_ids = _alarmed_clusters(session, sns_topic, clusters)
         template = alarm_template(cluster_ids, sns_topic, sync_max_age, runbook or "hsmctl help runbook")
-        text = indented(template) + "\n"
+        text = indented(session.out.runnable(template)) + "\n"
         return show_file(session, text, out, warnings=_template_warnings(text, out))
     if clusters:
         raise UsageError(

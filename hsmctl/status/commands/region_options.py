@@ -21,11 +21,18 @@ HOST = click.option("--host", is_flag=True, help="Also read users, quorum and tr
 
 
 def region_readers(
-    session: Session, regions: str | None, contexts: str | None, options: StatusOptions, *, clusters: bool = True
+    session: Session,
+    regions: str | None,
+    contexts: str | None,
+    options: StatusOptions,
+    *,
+    clusters: bool = True,
+    every_check: bool = False,
 ) -> list[RegionReader]:
     """Return a reader for each region to check in each context: those named, all, or the context's own.
 
-    Without `clusters` only the unfinished work is read that the probe of no cluster shows.
+    Without `clusters` only the unfinished work is read that the probe of no cluster shows. With `every_check`,
+    keys and client hosts are checked too; passwords are asked for now, for the context's own region.
     """
     connections = {name: session.elsewhere(name) for name in split_names(contexts)} or {"": session.connection}
     readers = []
@@ -43,6 +50,8 @@ def region_readers(
                 if options.reach and not region:  # the clients are in the context's own region
                     regional.use(NetCollector).read_ahead()
                 look = partial(regional.use(StatusChecks).look, options)
+                if every_check:
+                    look = _every_check(session, regional, options, may_prompt=not region)
                 unfinished = partial(finder.read, options.seconds)
             else:
                 look = tuple
@@ -53,6 +62,17 @@ def region_readers(
             shell_context = shell_context_of(regional.context, flags)
             readers.append(RegionReader(context, account.region, look, unfinished, shell_context))
     return readers
+
+
+def _every_check(
+    session: Session, connection: Connection, options: StatusOptions, *, may_prompt: bool
+) -> Callable[[], tuple[ClusterStatus, ...]]:
+    from hsmctl.status.every_check import EveryCheck  # a plain status starts without the sync check's modules
+
+    checks = connection.use(EveryCheck)
+    if may_prompt:
+        checks.ask_passwords(options.ids)
+    return partial(checks.look, options, session.check_clients, may_prompt=may_prompt)
 
 
 def _region_names(connection: Connection, regions: str | None) -> Sequence[str]:

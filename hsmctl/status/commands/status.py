@@ -31,6 +31,7 @@ from hsmctl.status.unfinished import UnfinishedWorkFinder
 @verb(
     "status",
     "hsmctl --lab status",
+    "hsmctl -c prod status --all",
     "hsmctl -c prod status -o nagios",
     "hsmctl -c prod status cluster-a2b3c4d5e6f --max-age 26h --host -o wide",
     "hsmctl -c prod status --regions eu-central-1,us-east-1 --timeout 10s",
@@ -41,6 +42,7 @@ from hsmctl.status.unfinished import UnfinishedWorkFinder
 @click.option(
     "--max-age", cls=Rare, type=Seconds(), default="26h", show_default=True, help="Maximum age of the newest backup."
 )
+@click.option("--all", "every_check", is_flag=True, help="Also check users, keys and every client host; this logs in.")
 @HOST
 @click.option("--no-reach", cls=Rare, is_flag=True, help="Do not check whether clients reach the HSMs.")
 @click.option("--regions", metavar="R1,R2|all", help="Regions to check, or all.")
@@ -53,6 +55,7 @@ def noun(
     regions: str | None,
     contexts: str | None,
     *,
+    every_check: bool,
     host: bool,
     no_reach: bool,
 ) -> int:
@@ -62,9 +65,11 @@ def noun(
     certificates, capacity, end of support of hsm1, rollback deadline of a migration, holds and interrupted operations.
     It uses no key, does not log in and does not connect to an HSM. What could not be read is unknown, never ok.
 
+    --all adds what --host, `client check` and `sync check` find, as one list of problems.
+
     Exit code 1: something is critical or a warning. 6: something is unknown. 3 or 4: nothing could be read.
 
-    Start here. To compare the keys of the HSMs use `sync check`, to audit security `posture check`.
+    Start here. To audit security use `posture check`.
     """
     seconds = max(1.0, seconds_left())
     longer = Command("status", cluster=None, options={"--timeout": larger_limit()}, repeats=True)
@@ -77,12 +82,12 @@ def noun(
         timeout_hint="if this lasts, ask the network's owner or AWS Support; to wait longer: " + longer,
     )
     try:
-        readers = region_readers(session, regions, contexts, options)
+        readers = region_readers(session, regions, contexts, options, every_check=every_check)
     except UsageError:
         _say_unfinished(session, seconds)
         raise
     results = read_regions(readers, session.without_context.clock, seconds + GRACE_SECONDS)
-    shown = status_document(results, host=host)
+    shown = status_document(results, host=host, every_check=every_check)
     session.out.risk = _risks(results)
     names = dict.fromkeys(result.region.name for result in results)
     if not (shown.clusters or shown.unread or shown.unfinished):
@@ -100,7 +105,7 @@ def noun(
 def _advise_client_host(session: Session) -> None:
     context = session.connection.context
     if not (has_client_host(context) or context.conveniences.hsms_are_tokens):
-        session.out.advise("for --host, " + client_hint(context, "host"))
+        session.out.advise("for --all, " + client_hint(context, "host"))
 
 
 def _risks(results: Sequence[RegionStatus]) -> str:

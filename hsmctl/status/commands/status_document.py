@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TypeVar
 
-from hsmctl.base.command import Command, joined
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import counted, some
@@ -17,10 +16,10 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity
 from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork
 from hsmctl.status.status import RegionReader, RegionStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, EvidenceLevel, NextStep
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClusterEvidence, EvidenceKind, EvidenceLevel, NextStep
+from hsmctl.sync.rules.unlisted_owners import owner_names
 
 T = TypeVar("T")
-_NOT_ASKED = "Skipped users, quorum and trust anchors (add --host)"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,12 +121,12 @@ class StatusShown:
     unread: tuple[UnreadRegionRow, ...]
     """Regions that could not be listed."""
     not_asked: str | None = None
-    """What this run did not ask, and what asks it; null without a cluster."""
+    """What this run did not ask, and what asks it; null if there is nothing."""
     unfinished: tuple[UnfinishedRow, ...] = ()
 
 
-def status_document(results: Sequence[RegionStatus], *, host: bool) -> StatusShown:
-    """Convert the answers of the regions for output; `host` says whether client hosts were asked."""
+def status_document(results: Sequence[RegionStatus], *, host: bool, every_check: bool = False) -> StatusShown:
+    """Convert the answers of the regions for output; `host` and `every_check` stand for --host and --all."""
     statuses: list[tuple[RegionReader, ClusterStatus]] = []
     unfinished: list[UnfinishedRow] = []
     for result in results:
@@ -154,19 +153,6 @@ def status_document(results: Sequence[RegionStatus], *, host: bool) -> StatusSho
     causes = Counter(finding.severity for finding in findings if finding.follows_from is None)
     if unread:
         severities.append(StatusSeverity.UNKNOWN)
-    not_asked = None
-    if host and len(statuses) == 1:
-        ((region, status),) = statuses
-        check = _with_region_commands(region, Command("sync check", cluster=status.cluster.cluster_id))
-        not_asked = "Skipped key values and attributes (run " + check + ")"
-    elif host and statuses:
-        not_asked = "Skipped key values and attributes (run a sync check of each cluster)"
-    elif statuses:
-        not_asked = _NOT_ASKED
-    if not_asked and (unchecked := _unchecked_hosts_note(statuses)):
-        not_asked += ". " + unchecked
-    if not_asked:
-        not_asked = joined(". ", [not_asked, *_stopped_host_notes(statuses)])
     return StatusShown(
         severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
         says=_summary(causes, len(statuses), [region.place for region in unread], errors),
@@ -174,33 +160,52 @@ def status_document(results: Sequence[RegionStatus], *, host: bool) -> StatusSho
         counts=counts,
         clusters=tuple(_with_region_commands(region, _cluster_row(region, status)) for region, status in statuses),
         unread=unread,
-        not_asked=not_asked,
+        not_asked=_not_asked([status for _, status in statuses], host=host, every_check=every_check) or None,
         unfinished=tuple(unfinished),
     )
 
 
-def _stopped_host_notes(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -> Iterator[str]:
-    """Name each client host that did not answer, and the one that was used instead."""
-    for _, status in statuses:
-        if status.facts and isinstance(status.facts.coverage, Ok):
-            evidence = status.facts.coverage.value.evidence
-            for host in evidence.skipped_hosts:
-                if host.may_be_stopped and evidence.host:
-                    yield f"Client host {host.says}; used {evidence.host}"
-
-
-def _unchecked_hosts_note(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -> str:
-    """Say how many client hosts were not tried. A cluster's only host is left out, because --host reads it."""
-    hosts: set[tuple[str, str]] = set()
-    checks = []
-    for region, status in statuses:
-        if status.facts and len(status.facts.client_hosts) > 1 and status.facts.unchecked_hosts:
-            hosts.update((region.context, name) for name in status.facts.unchecked_hosts)
-            checks.append(_with_region_commands(region, Command("client check", cluster=status.cluster.cluster_id)))
-    if not checks:
+def _not_asked(statuses: Sequence[ClusterStatus], *, host: bool, every_check: bool) -> str:
+    """Say what this run has left out, without a final period; empty if nothing."""
+    if not statuses:
         return ""
-    step = checks[0] if len(checks) == 1 else "a client check of each cluster"
-    return f"Did not check {counted(len(hosts), 'client host')} (run " + step + ")"
+    if every_check:
+        return _unlisted_keys_note(statuses)
+    skipped = "Skipped client hosts, and only counted keys and users (add --all)"
+    if host:
+        skipped = "Skipped the set-up of client hosts, and only counted keys (add --all)"
+    return ". ".join((*_stopped_host_notes(statuses), skipped))
+
+
+def _evidence_of(statuses: Sequence[ClusterStatus]) -> Iterator[ClusterEvidence]:
+    for status in statuses:
+        if status.facts and isinstance(status.facts.coverage, Ok):
+            yield status.facts.coverage.value.evidence
+
+
+def _stopped_host_notes(statuses: Sequence[ClusterStatus]) -> Iterator[str]:
+    """Name each client host that did not answer, and the one that was used instead."""
+    for evidence in _evidence_of(statuses):
+        for host in evidence.skipped_hosts:
+            if host.may_be_stopped and evidence.host:
+                yield f"Client host {host.says}; used {evidence.host}"
+
+
+def _unlisted_keys_note(statuses: Sequence[ClusterStatus]) -> str:
+    """Name the keys that not even a sync check lists. A listing that has failed is a problem of its own."""
+    unserved_ids = []
+    owners: set[str] = set()
+    for evidence in _evidence_of(statuses):
+        if not (evidence.host or evidence.skipped_hosts or evidence.failures):
+            unserved_ids.append(evidence.cluster_id)
+        if not (evidence.key_scope and evidence.key_scope.complete):
+            owners.update(other.user for other in evidence.unlisted if other.accepted or not other.has_failed)
+    sentences = []
+    if owners:
+        sentences.append(f"The keys of {owner_names(owners)} were only counted")
+    if unserved_ids:
+        sentences.append(f"Without a client host, the keys and users of {some(unserved_ids)} were only counted")
+    return ". ".join(sentences)
 
 
 def _with_region_commands(region: RegionReader, row: T) -> T:

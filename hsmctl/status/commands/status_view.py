@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import replace
-from datetime import datetime
+from datetime import timedelta
 from typing import NamedTuple
 
 from hsmctl.base.cluster_names import ClusterNames
-from hsmctl.base.command import Command, parts_of
+from hsmctl.base.command import Command, joined, parts_of
 from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
@@ -18,11 +18,13 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.status.commands.status_document import ClusterStatusRow, StatusFindingRow, StatusShown, UnfinishedRow
 from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
-from hsmctl.sync.commands.finding_text import all_notes, current_steps, further_keys_note, short_notes
+from hsmctl.sync.commands.finding_text import all_notes, current_steps, duration_note, further_keys_note, short_note
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, minute
 
 _MAX_NAMED = 5
 """Most problems to name in a monitoring line, beside unfinished work."""
+_CURRENT = timedelta(minutes=5)
+"""What was seen so recently is shown without its age."""
 _TOPIC_COLUMNS = (StatusTopic.KEYS, StatusTopic.USERS, StatusTopic.KMS, StatusTopic.REACH, StatusTopic.BACKUP)
 _TITLES = {StatusTopic.REACH: "NETWORK"}
 _UNREAD_SUBJECTS = {"health": "HSM health", "control": "key counts", "reach": "network access"}
@@ -51,11 +53,11 @@ def _is_noteworthy(finding: StatusFindingRow) -> bool:
 def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     sign = StatusSeverity(shown.severity).mark
     listed = [row for row in _all_findings(shown) if page.wide or _is_noteworthy(row.finding)]
-    if shown.severity == StatusSeverity.OK and shown.not_asked and not listed:
-        yield f"{sign.glyph} {shown.says}. {shown.not_asked}."
+    if shown.severity == StatusSeverity.OK and shown.clusters and not listed:
+        yield f"{sign.glyph} " + joined(". ", (shown.says, shown.not_asked or "")) + "."
         return
     yield f"{sign.glyph} {shown.says}"
-    if shown.clusters:
+    if len(shown.clusters) > 1 or (shown.clusters and page.wide):
         yield ""
         yield from _cluster_table(shown.clusters, page)
     if page.wide and listed:
@@ -64,15 +66,17 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     if problems := list(_problem_texts(shown, page)):
         yield ""
         yield from problem_lines(problems)
-    if shown.not_asked:
-        yield ""
-        yield shown.not_asked
+    closing_lines = []
     if not page.wide and any(row.finding.evidence or row.finding.next_steps for row in listed):
-        yield MORE_IN_WIDE
+        closing_lines.append(MORE_IN_WIDE)
+    if shown.not_asked:
+        closing_lines.append(shown.not_asked)
+    if closing_lines:
+        yield from ("", *closing_lines)
 
 
 def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
-    """Yield one problem for each cause. The table above has the ids, so a name need only be unique there."""
+    """Yield one problem for each cause. A name need only be unique among the clusters of the answer."""
     names = ClusterNames({row.cluster_id: row.name or "" for row in shown.clusters}, is_complete=True)
     for cluster in shown.clusters:
         for findings in _group_by_cause(cluster, wide=page.wide):
@@ -116,7 +120,7 @@ def _is_missing_key(finding: StatusFindingRow) -> bool:
 def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemText:
     """Describe findings that have one cause as one problem."""
     first, *others = findings
-    says = first.says + _times_note(first, page.now)
+    says = first.says + _times_note(first, page)
     notes = []
     if first.error:
         *subjects, last = dict.fromkeys(_UNREAD_SUBJECTS.get(row.about or "", row.about or "") for row in findings)
@@ -129,23 +133,27 @@ def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemTe
         notes += dict.fromkeys(f"Also, {other.says}." for other in others if other.says != first.says)
     if page.wide:
         notes += all_notes(first.evidence, first.effect, first.caution, first.next_steps)
-    elif first.at and not first.hsms:  # stored evidence may be about an HSM that was removed since
-        notes += short_notes((), first.effect, first.caution)
     else:
-        notes += short_notes(first.evidence, first.effect, first.caution)
-    steps = current_steps(first.next_steps) or (_split_advice(first.suggestion or first.way_out),)
+        notes.append(short_note(first.effect, first.caution))
+    steps = current_steps(first.next_steps, wide=page.wide) or (_split_advice(first.suggestion or first.way_out),)
     return ProblemText(mark=_finding_symbol(first), says=says, notes=tuple(notes), steps=steps)
 
 
-def _times_note(finding: StatusFindingRow, now: datetime) -> str:
-    """Say since when a finding holds and how old that knowledge is, unless its sentence does."""
+def _times_note(finding: StatusFindingRow, page: Page) -> str:
+    """Say since when a finding holds and how old that knowledge is, unless its sentence does. Only wide has both."""
+    since = finding.at if finding.cause == Cause.HELD else finding.since
+    seen_at = finding.at
+    if finding.cause in (Cause.HELD, Cause.TOO_OLD) or finding.brief == "unresolved":
+        seen_at = None
+    if not page.wide:
+        if seen_at and page.now - seen_at >= _CURRENT:
+            return f" (seen {age(page.now, seen_at)} ago)"
+        return duration_note(since, page.now)
     times = []
-    if finding.since:
-        times.append(f"since {minute(finding.since)}")
-    if finding.at and finding.cause == Cause.HELD:
-        times.append(f"since {minute(finding.at)}")
-    elif finding.at and finding.cause != Cause.TOO_OLD and finding.brief != "unresolved":
-        times.append(f"seen {age(now, finding.at)} ago")
+    if since:
+        times.append(f"since {minute(since)}")
+    if seen_at:
+        times.append(f"seen {age(page.now, seen_at)} ago")
     if not times:
         return ""
     return f" ({', '.join(times)})"

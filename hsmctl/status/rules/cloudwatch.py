@@ -62,7 +62,7 @@ def alarm_template(cluster_ids: Sequence[str], topic_arn: str, sync_max_age: flo
             resources[cluster_id.replace("-", "") + alarm.metric] = {
                 "Type": "AWS::CloudWatch::Alarm",
                 "Properties": {
-                    "AlarmDescription": f"{alarm.says}. {advice} Runbook: {runbook}",
+                    "AlarmDescription": f"{alarm.says}. " + advice + f" Runbook: {runbook}",
                     "Namespace": OWN_NAMESPACE,
                     "MetricName": alarm.metric,
                     "Dimensions": _dimensions(cluster_id),

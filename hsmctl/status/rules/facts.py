@@ -18,6 +18,7 @@ from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.parking import Parking, find_parking
 from hsmctl.cluster.rules.past_drills import PastDrill
+from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.rules.observation import RECENT, Memory, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
@@ -96,6 +97,8 @@ class Facts:
     """Whether it has no client host, and its settings accept that."""
     refused_passwords: Mapping[str, StoredPassword] = field(default_factory=dict)
     """By user, where today's settings read a password that an earlier check found refused."""
+    password_command: str = ""
+    """The command that lets checks list the keys that the last one has left out."""
     price_per_hour: Decimal | None = None
     actions: EarlierActions = field(default_factory=EarlierActions)
     unhealthy: Outcome[Samples] | None = None
@@ -118,6 +121,8 @@ class Facts:
     own_check: Failed | None = None
     """Why the last sync check of this process failed as a whole."""
     comparison: Comparison | None = None
+    client_checks: Mapping[str, Outcome[tuple[ClientFinding, ...]]] | None = None
+    """By host, what a check of the client hosts has just found."""
 
     @property
     def observations(self) -> tuple[Observation, ...]:
@@ -159,16 +164,8 @@ class Facts:
             key_counts=series.get(KEY_METRIC, {}),
             has_client_hosts=self.has_client_hosts,
             price_per_hour=self.price_per_hour,
+            password_command=self.password_command,
         )
-
-    @property
-    def unchecked_hosts(self) -> tuple[str, ...]:
-        """Return the client hosts not tried for `coverage`, which ends at the first that serves the cluster."""
-        if not isinstance(self.coverage, Ok):
-            return self.client_hosts
-        evidence = self.coverage.value.evidence
-        tried_hosts = {evidence.host, *(host.name for host in evidence.skipped_hosts)}
-        return tuple(name for name in self.client_hosts if name not in tried_hosts)
 
     def has_hosts_beside(self, client: str) -> bool:
         """Return whether a client is one of several hosts of the cluster."""

@@ -42,7 +42,8 @@ from hsmctl.status.rules.fact_findings import (
     of_sessions,
 )
 from hsmctl.status.rules.facts import Comparison, Facts
-from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, of_error, ranked
+from hsmctl.status.rules.host_findings import of_client_checks, read_hosts
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.problem_steps import add_steps
 from hsmctl.status.rules.starting import allow_time_to_start
 from hsmctl.status.rules.sync_findings import LAST_CHECK, of_coverage, of_last_check, of_open_problems
@@ -141,11 +142,18 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
         return
     stored = list(of_open_problems(facts))
     paths = _judge_source(facts.reach, StatusTopic.REACH, "reach", partial(of_reach, cluster.cluster_id))
-    clients = [*of_probes(facts), *of_addresses(facts)]
+    blocked_hosts = {path.client for path in paths if path.severity is StatusSeverity.CRITICAL}
+    stored = _without_set_ups(stored, facts)
+    clients = [
+        *of_probes(facts),
+        *_without_set_ups(of_addresses(facts), facts),
+        *of_client_checks(facts, blocked_hosts),
+    ]
     # A client that misses HSMs is a symptom if one of these says why.
-    troubled_clients = {path.client for path in paths if path.severity is StatusSeverity.CRITICAL}
-    troubled_clients |= {problem.client for problem in clients}
-    explained_ids = {cut_off_id(path.client) for path in paths if path.severity is StatusSeverity.CRITICAL}
+    troubled_clients = blocked_hosts | {
+        problem.client for problem in clients if problem.severity is not StatusSeverity.OK
+    }
+    explained_ids = set(map(cut_off_id, blocked_hosts))
     stored = [problem for problem in stored if problem.discriminator not in explained_ids]
 
     parking = facts.parking
@@ -175,7 +183,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from clients
     explained_clients = troubled_clients | {problem.client for problem in stored}
     yield from (problem for problem in of_skipped_hosts(facts) if problem.client not in explained_clients)
-    yield from of_availability(facts)
+    yield from _without_set_ups(of_availability(facts), facts)
     yield from _judge_source(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(of_sessions, cluster))
     yield from of_capacity(facts)
     yield from of_type(cluster, facts.at)
@@ -187,6 +195,12 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from stored
     if facts.own_check:
         yield replace(of_error(StatusTopic.KEYS, "keys not checked", facts.own_check.error), brief="not checked")
+
+
+def _without_set_ups(problems: Iterable[Problem], facts: Facts) -> list[Problem]:
+    """Leave out the stored problems with the set-up of hosts that have just been read."""
+    hosts = read_hosts(facts)
+    return [problem for problem in problems if not (problem.cause is Cause.CLIENT_SETUP and problem.client in hosts)]
 
 
 def _judge_source(

@@ -11,9 +11,18 @@ from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
+from hsmctl.cli.problem_text import MORE_IN_WIDE
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.sync.all_clusters import ClusterOutcome, Skipped
-from hsmctl.sync.commands.evidence_report import Coverage, coverage_check, coverage_document, coverage_lines
+from hsmctl.sync.commands.evidence_report import (
+    Coverage,
+    coverage_check,
+    coverage_document,
+    coverage_lines,
+    coverage_problem_lines,
+    has_evidence,
+    unchecked_keys,
+)
 from hsmctl.sync.commands.replica_report import CHECK, SyncReport, comparison_check, document
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 from hsmctl.sync.rules.result import EvidenceResult
@@ -91,17 +100,51 @@ def _row(cluster_id: str, outcome: ClusterOutcome, names: ClusterNames, aws_requ
 
 
 def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
-    """Yield a line for each cluster, then the whole result of those that need attention."""
+    """Yield the problems of each cluster, or its result in one line, and then the count of the results."""
+    if page.wide:
+        yield from _wide_lines(report, page)
+        return
     for row in report.clusters:
-        yield f"{_mark(row).glyph} {page.clusters.short(row.cluster_id)}: {row.says}."
-        if row.hint:
-            yield from advice_lines("  next: ", row.hint)
+        yield from _cluster_lines(row, page)
+    yield f"{report.says}."
+    if any(row.exit and row.coverage and has_evidence(row.coverage) for row in report.clusters):
+        yield MORE_IN_WIDE
+
+
+def _cluster_lines(row: ClusterRow, page: Page) -> Iterator[str]:
+    name = page.clusters.short(row.cluster_id)
+    if row.coverage is None:
+        if row.comparison and row.exit:
+            yield from (f"{page.clusters.full(row.cluster_id)}:", *CHECK.lines(row.comparison, page))
+        else:
+            yield from _result_lines(row, page)
+        return
+    unchecked = unchecked_keys(row.coverage)
+    has_problems = bool(row.exit and row.coverage.findings)
+    if not has_problems:
+        yield f"{_mark(row).glyph} {name}: {row.coverage.says}. {unchecked}".strip()
+    if has_problems or row.coverage.skipped_hosts or _has_unequal_counts(row):
+        yield from coverage_problem_lines(row.coverage, page)
+    if has_problems and unchecked:
+        yield f"{Mark.UNPROVEN.glyph} {name}: {unchecked}"
+
+
+def _result_lines(row: ClusterRow, page: Page) -> Iterator[str]:
+    yield f"{_mark(row).glyph} {page.clusters.short(row.cluster_id)}: " + row.says + "."
+    if row.hint:
+        yield from advice_lines("  next: ", row.hint)
+
+
+def _wide_lines(report: ClustersReport, page: Page) -> Iterator[str]:
+    """Yield a line for each cluster, and then the whole result of each."""
+    for row in report.clusters:
+        yield from _result_lines(row, page)
     yield f"{report.says}."
     for row in report.clusters:
         heading = ("", f"{page.clusters.full(row.cluster_id)}:")
-        if row.coverage and (row.exit or page.wide or row.coverage.skipped_hosts or _has_unequal_counts(row)):
+        if row.coverage:
             yield from (*heading, *coverage_lines(row.coverage, page))
-        elif row.comparison and (row.exit or page.wide):
+        elif row.comparison:
             yield from (*heading, *CHECK.lines(row.comparison, page))
 
 

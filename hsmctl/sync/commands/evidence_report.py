@@ -13,8 +13,16 @@ from hsmctl.base.text_format import counted
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.sync.commands.finding_text import all_notes, current_steps, further_keys_note, short_notes
+from hsmctl.sync.commands.finding_text import (
+    all_notes,
+    current_steps,
+    duration_note,
+    first_sentence,
+    further_keys_note,
+    short_note,
+)
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
     Clue,
     CoverageFinding,
     EvidenceKind,
@@ -27,10 +35,11 @@ from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, HsmCounts
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.result import EvidenceResult
+from hsmctl.sync.rules.unlisted_owners import owner_names
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _MOST_EXPLAINED = 3
-"""How many problems are shown with their evidence, unless the output is wide."""
+"""How many problems are shown with their effect, unless the output is wide."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -176,17 +185,14 @@ def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
     """Yield the result as text."""
     has_passed = coverage.verdict in (SyncVerdict.NO_DIFFERENCE_SEEN, SyncVerdict.PARKED)
     if has_passed:
-        yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {coverage.not_checked or ''}".strip()
-    yield from problem_lines(_problems(coverage, page))
-    yield from (
-        f"{Mark.ATTENTION.glyph} Skipped a client host: {says}; used {coverage.host}" for says in coverage.skipped_hosts
-    )
-    for step in coverage.skipped_host_steps:
-        yield from advice_lines("  next: ", step)
+        not_checked = coverage.not_checked if page.wide else unchecked_keys(coverage)
+        yield f"{SyncVerdict(coverage.verdict).mark.glyph} {coverage.says}. {not_checked or ''}".strip()
+    yield from coverage_problem_lines(coverage, page)
     if not has_passed:
         yield ""
-        yield f"{coverage.verdict.capitalize()}. {coverage.checked}"
-        if not page.wide and any(row.evidence or row.next_steps for row in coverage.findings):
+        checked = coverage.checked if page.wide else unchecked_keys(coverage)
+        yield f"{coverage.verdict.capitalize()}. {checked}".strip()
+        if not page.wide and has_evidence(coverage):
             yield MORE_IN_WIDE
     if page.wide:
         columns: tuple[Column[HsmCounts], ...] = (
@@ -198,6 +204,34 @@ def coverage_lines(coverage: Coverage, page: Page) -> Iterator[str]:
         yield ""
         yield from table(columns, coverage.hsms, wide=True, width=page.width)
         yield f"{coverage.scope}; {counted(coverage.aws_requests, 'AWS request')}; as reported by AWS and cloudhsm-cli"
+
+
+def coverage_problem_lines(coverage: Coverage, page: Page) -> Iterator[str]:
+    """Yield the findings and the client hosts that were skipped, each with its next step."""
+    yield from problem_lines(_problems(coverage, page))
+    yield from (
+        f"{Mark.ATTENTION.glyph} Skipped a client host: {says}; used {coverage.host}" for says in coverage.skipped_hosts
+    )
+    for step in coverage.skipped_host_steps:
+        yield from advice_lines("  next: ", step)
+
+
+def has_evidence(coverage: Coverage) -> bool:
+    """Return whether `-o wide` says more about a finding."""
+    return any(row.evidence or row.next_steps for row in coverage.findings)
+
+
+def unchecked_keys(coverage: Coverage) -> str:
+    """Say in one sentence which keys were not listed. A user whose listing has failed has a finding that says so."""
+    scope = coverage.key_scope
+    if scope is None or scope.complete or not scope.unlisted:
+        return first_sentence(coverage.not_checked or "")
+    reported_users = {row.name for row in coverage.findings}
+    users = [other.user for other in scope.unlisted or () if not (other.has_failed and other.user in reported_users)]
+    if not users:
+        return ""
+    fate = "only counted" if coverage.counts.get(KEY_METRIC) else "not checked"
+    return f"The keys of {owner_names(users)} were {fate}."
 
 
 def count_cell(count: int | None) -> str:
@@ -220,20 +254,20 @@ def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
         if page.wide:
             notes += all_notes(row.evidence, row.effect, row.caution, row.next_steps)
         elif number < _MOST_EXPLAINED and row.severity != EvidenceSeverity.NOTE:
-            notes += short_notes(row.evidence, row.effect, row.caution)
+            notes.append(short_note(row.effect, row.caution))
         yield ProblemText(
             mark=EvidenceSeverity(row.severity).mark,
             places=(page.clusters.short(coverage.cluster_id),),
-            says=_headline_with_date(row),
+            says=row.headline + _time_note(row, page),
             notes=tuple(notes),
-            steps=current_steps(row.next_steps) or (Fix(says=row.repair or ""),),
+            steps=current_steps(row.next_steps, wide=page.wide) or (Fix(says=row.repair or ""),),
         )
 
 
-def _headline_with_date(row: EvidenceRow) -> str:
-    if row.since:
-        return f"{row.headline} (since {minute(row.since)})"
-    return row.headline
+def _time_note(row: EvidenceRow, page: Page) -> str:
+    if row.since and page.wide:
+        return f" (since {minute(row.since)})"
+    return duration_note(row.since, page.now)
 
 
 def _one_line(row: EvidenceRow) -> str:

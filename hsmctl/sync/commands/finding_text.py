@@ -4,29 +4,56 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from datetime import datetime, timedelta
 
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import brief
+from hsmctl.base.text_format import age, brief
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, NextStep, StepAction
+from hsmctl.sync.rules.next_steps import ATTACH_EVIDENCE
 
 _MOST_NAMED = 10
 """The most further keys that a problem names."""
+_HARMLESS = (StepAction.HOLD, StepAction.CHECK, StepAction.WAIT)
+"""The steps that have no condition, cost or risk."""
 
 
-def current_steps(steps: Sequence[NextStep]) -> tuple[Fix, ...]:
-    """What can be done now; several steps are a choice."""
+def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
+    """Return what can be done now; several steps are a choice. Only `wide` explains the harmless ones."""
     due_steps = [step for step in steps if step.due]
-    fixes = [Fix(command=step.command, says=step.sentence) for step in due_steps]
-    if len(fixes) > 1 and due_steps[0].action is StepAction.EVIDENCE:
-        fixes[1] = replace(fixes[1], says=f"Or {fixes[1].says[:1].lower()}{fixes[1].says[1:]}")
+    fixes = [Fix(command=step.command, says=step.sentence if wide else _short_sentence(step)) for step in due_steps]
+    is_choice = len(fixes) > 1 and due_steps[0].action in (StepAction.EVIDENCE, StepAction.REPLACE)
+    if is_choice and not fixes[1].says.startswith("Or "):
+        fixes[1] = replace(fixes[1], says=f"Or {fixes[1].says[:1].lower()}" + fixes[1].says[1:])
     return tuple(fixes)
 
 
-def short_notes(clues: Sequence[Clue], effect: str | None, caution: str | None) -> Iterator[str]:
-    """Why we think so, and what is at stake. The first of several clues only repeats the headline."""
-    observed = [clue.says for clue in clues if clue.source != "inferred"]
-    yield from observed[1:2] or observed
-    yield " ".join(filter(None, (effect, caution)))
+def _short_sentence(step: NextStep) -> str:
+    """Return what to do, with its condition, cost or risk, but without explanations."""
+    if step.action in _HARMLESS and step.title and step.command:
+        return step.title
+    if step.action is StepAction.EVIDENCE:
+        return step.sentence.removesuffix(ATTACH_EVIDENCE).rstrip()
+    return step.sentence
+
+
+def short_note(effect: str | None, caution: str | None) -> str:
+    """Return what must not be done, without the reason; if there is no such thing, what the problem means."""
+    if caution:
+        return first_sentence(caution)
+    return effect or ""
+
+
+def first_sentence(text: str) -> str:
+    """Return the text up to its first period."""
+    sentence, period, _ = text.partition(". ")
+    return sentence + period.strip()
+
+
+def duration_note(since: datetime | None, now: datetime) -> str:
+    """Say for how long a problem has lasted; nothing in its first minute."""
+    if since is None or now - since < timedelta(minutes=1):
+        return ""
+    return f" (for {age(now, since)})"
 
 
 def all_notes(
@@ -35,13 +62,13 @@ def all_notes(
     """The effect, all evidence and all steps."""
     sections: dict[str, Sequence[str | None]] = {
         "Effect": [effect],
-        "Evidence": [f"{clue.says} ({clue.source})" for clue in clues],
+        "Evidence": [clue.says + f" ({clue.source})" for clue in clues],
         "Steps": [line for step in steps for line in step.lines],
         "Caution": [caution],
     }
     for title, lines in sections.items():
         for index, line in enumerate(filter(None, lines)):
-            yield f"{'' if index else title:<10}{line}"
+            yield f"{'' if index else title:<10}" + line
 
 
 def further_keys_note(names: Sequence[str]) -> str:

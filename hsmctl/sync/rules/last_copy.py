@@ -4,12 +4,11 @@ Equal counts prove nothing: an HSM that has the only copy of one key and lacks a
 AWS reports that a key or user is not on every HSM, but not where it is. So it is at risk until it is shown to be on an
 HSM that remains: by a reading of each HSM, or by counts that cover every owner. A guess shows nothing.
 
-Keys that nobody lists show only in the counts, once the listed keys that each HSM lacks are allowed for.
+An HSM that has missed a key may also hold the only copy of a key that nobody lists; see `unlisted_owners.py`.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -17,17 +16,18 @@ from urllib.parse import quote
 
 from hsmctl.base.command import SAME_CLUSTER, Command, joined, waive
 from hsmctl.base.evidence import Grade
-from hsmctl.base.text_format import counted, instant, printable, some
+from hsmctl.base.text_format import instant, printable, some
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.cluster.rules.count_gaps import FRESH, by_minute, is_quiet, latest, recent
-from hsmctl.cluster.rules.lasting_gaps import present_gap
-from hsmctl.host.rules.user import FULL, KMS_USER, HsmUser, Trouble
+from hsmctl.change.rules.precondition import LIMIT
+from hsmctl.cluster.rules.count_gaps import FRESH
+from hsmctl.host.rules.user import FULL, HsmUser, Trouble
 from hsmctl.state.rules.observation import RECENT, Finding, Observation, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
+    LASTING_GAP,
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
@@ -37,6 +37,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.sightings import KeyIndex, seen_key
+from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys, last_unlisted_owners, owner_names
 
 _SAME_VALUE = ("attributes", "sharing")
 """The causes with which every HSM has the key's value."""
@@ -63,7 +64,7 @@ class CopyAtRisk:
     says: str
     is_user: bool = False
     is_unlisted: bool = False
-    """Whether only the counts show it; it is then named after its HSM."""
+    """Whether it stands for any key of the unlisted owners; it is then named after its HSM."""
     is_out_of_reach: bool = False
     """Whether no check can settle it while an HSM does not answer."""
 
@@ -85,10 +86,8 @@ class RemovalRisks:
     """Why the HSMs were not read one by one."""
     rests_on_counts: bool = False
     """Whether there may be keys that only the counts show."""
-    may_hide_loss: bool = False
-    """Whether the counts cannot rule out that such a key is only on the HSMs that are removed."""
     password_command: str = ""
-    """The command that says where the passwords of `owners_to_list` are, or else those of the unlisted owners."""
+    """The command that says where the passwords of `owners_to_list` are."""
 
 
 def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
@@ -195,52 +194,39 @@ def _is_new_and_gone(finding: Finding, evidence: ClusterEvidence) -> bool:
     return not KeyIndex(map(seen_key, evidence.keys)).same_as(finding.key)
 
 
+def unlisted_owners(
+    evidence: ClusterEvidence, observations: Sequence[Observation], now: datetime
+) -> tuple[str, ...] | None:
+    """Return the crypto users whose keys are unknown; empty if their names are unknown too, and None if there are none.
+
+    If this check has listed no keys, the last one that did speaks for it.
+    """
+    if evidence.keys is not None:
+        return None if evidence.sees_every_key else evidence.unlisted_owners
+    earlier_owners = last_unlisted_owners(observations, now)
+    if earlier_owners is not None:
+        return earlier_owners or None
+    if evidence.users is not None:
+        return evidence.unlisted_owners or None
+    return ()
+
+
 def unlisted_copies(
-    problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: Collection[str], now: datetime
+    problems: Sequence[OpenProblem], report: CoverageReport, leaving: Collection[str], owners: Collection[str]
 ) -> Iterator[CopyAtRisk]:
-    """Return the keys that an HSM must hold alone: it lacks listed keys, and its count is not behind by as many."""
-    series = evidence.series.get(KEY_METRIC, {})
-    last_counts = latest(recent(series, now))
-    listed_keys = sum(key.token for key in evidence.keys or ())
-    if evidence.sees_every_key and max(last_counts.values(), default=0) <= listed_keys:
-        return
-    counts = by_minute(series, sorted(last_counts))
-    lacking = _lacking_keys(problems, evidence, leaving, now, with_new_keys=is_quiet(counts.values()))
-    with_lacking = {
-        hsm_id: {minute: count + lacking[hsm_id] for minute, count in values.items()}
-        for hsm_id, values in counts.items()
-    }
-    remaining = _remaining(evidence, leaving) & counts.keys()
-    for hsm_id in sorted(counts.keys() & {*leaving}):
-        leads = [present_gap(with_lacking[hsm_id], with_lacking[other_id], now).size for other_id in remaining]
-        if lacking[hsm_id] and (lead := min(leads, default=0)):
-            says = (
-                f"{hsm_id} lacks {counted(lacking[hsm_id], 'listed key')} but counts {last_counts[hsm_id]:,}, "
-                f"so it holds {counted(lead, 'key')} that the others lack, unless CloudWatch is late"
-            )
-            yield CopyAtRisk(hsm_id, says, is_unlisted=True)
-
-
-def _lacking_keys(
-    problems: Sequence[OpenProblem],
-    evidence: ClusterEvidence,
-    leaving: Collection[str],
-    now: datetime,
-    *,
-    with_new_keys: bool,
-) -> Counter[str]:
-    """Count the listed keys that each HSM lacks. The counts of a busy cluster may not include new keys yet."""
-    even_keys = _even_keys(evidence)
-    lacking: Counter[str] = Counter()
-    for problem in problems:
-        finding = problem.finding
-        if not (finding.key and finding.is_partial) or problem.vanished_in or (finding.is_new and not with_new_keys):
-            continue
-        if problem.reading and problem.read_in and now - problem.read_in.at <= RECENT:
-            lacking.update(problem.reading.hsms)
-        elif even_keys.same_as(finding.key) and not evidence.reaches_all:
-            lacking.update(leaving)  # it is missing on an HSM that the host no longer reaches
-    return lacking
+    """Yield a risk for each HSM that is removed after it has missed a key; the keys of `owners` are unknown."""
+    hsm_ids = hsms_that_missed_keys(problems)
+    for finding in report.findings:
+        if finding.name == KEY_METRIC and finding.cause == LASTING_GAP:
+            hsm_ids.update(finding.hsms)
+    if not report.evidence.reaches_all:
+        even_keys = _even_keys(report.evidence)
+        missed = [problem.finding for problem in problems if problem.finding.is_partial and not problem.finding.is_new]
+        if any(finding.key and even_keys.same_as(finding.key) for finding in missed):
+            hsm_ids.update(leaving)  # it is missing on an HSM that the host no longer reaches
+    for hsm_id in sorted(hsm_ids & {*leaving}):
+        says = f"{hsm_id} has already missed a key, and hsmctl cannot list the keys of {owner_names(owners)}"
+        yield CopyAtRisk(hsm_id, says, is_unlisted=True)
 
 
 def _even_keys(evidence: ClusterEvidence) -> KeyIndex:
@@ -288,8 +274,11 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
         sentences = [copy.says for copy in risks.copies[:_MOST_NAMED]]
         if more := len(risks.copies[_MOST_NAMED:]):
             sentences.append(f"and {more:,} more")
+        why = "; ".join(sentences)
+        if not any(copy.is_unlisted for copy in risks.copies):
+            why = _with_unlisted(why, risks)
         fix = joined("; or ", _ways_forward(cluster_id, risks))
-        return replace(base, why=_with_unlisted("; ".join(sentences), risks), fix=fix, waiver=LAST_COPY_WAIVER)
+        return replace(base, why=why, fix=fix, waiver=LAST_COPY_WAIVER)
     if risks.failure:
         unknown = replace(
             base,
@@ -300,25 +289,13 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
             waiver=UNCHECKED_WAIVER,
         )
         return unknown.waived_by(inputs.unchecked_reason)
-    return replace(base, holds=True, unknown=risks.rests_on_counts, why=_with_unlisted(risks.basis, risks))
-
-
-def unseen_loss_warnings(risks: RemovalRisks) -> Iterator[str]:
-    """Warn if the deletion can lose keys that neither a listing nor the counts would show."""
-    if not risks.may_hide_loss:
-        return
-    owners = printable(", ".join(sorted(risks.unlisted_owners))) or "any crypto user"
-    fix = "set up a client host and stored passwords: " + Command("config setup", cluster=None)
-    if risks.unlisted_owners == (KMS_USER,):
-        fix = "wait until hsmctl can read in the counts and audit logs that no key has come or gone for an hour"
-    elif risks.failure:
-        fix = "fix what " + Command("sync check", cluster=SAME_CLUSTER) + " reports"
-    elif risks.password_command:
-        fix = "say where their passwords are stored: " + risks.password_command
-    yield (
-        f"keys of {owners} that no remaining HSM has would be lost: they were not listed, and the counts cannot"
-        " rule that out. To be sure, " + fix
-    )
+    passed = replace(base, holds=True, why=_with_unlisted(risks.basis, risks))
+    if not risks.rests_on_counts:
+        return passed
+    limit = "Keys are only counted."
+    if risks.unlisted_owners:
+        limit = f"The keys of {owner_names(risks.unlisted_owners)} are only counted."
+    return replace(passed, unknown=True, inputs={**passed.inputs, LIMIT: limit})
 
 
 def _with_unlisted(why: str, risks: RemovalRisks) -> str:
@@ -353,18 +330,19 @@ def _stored_name(copy: CopyAtRisk) -> str:
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     users = [copy.name for copy in risks.copies if copy.is_user and copy.name]
     repairs = ["run " + Command("user repair", user, cluster=cluster_id) for user in users[:_MOST_NAMED]]
-    if len(repairs) < sum(not copy.is_out_of_reach for copy in risks.copies):
+    has_unlisted = any(copy.is_unlisted for copy in risks.copies)
+    if has_unlisted and risks.password_command:  # that also lets the counts show where a listed key is
+        repairs.append("let hsmctl list those keys: " + risks.password_command)
+    elif len(repairs) < sum(not copy.is_out_of_reach for copy in risks.copies):
         repairs.append("follow the steps of " + Command("sync check", cluster=cluster_id))
     if repairs:
         yield joined(", then ", repairs)
-    if any(copy.is_unlisted for copy in risks.copies):
-        yield "try again in 5 minutes, if the listed keys have only just gone missing"
-    if not all(copy.is_user for copy in risks.copies):
+    if not has_unlisted and not all(copy.is_user for copy in risks.copies):
         if risks.owners_to_list and risks.password_command:
-            yield f"let hsmctl list the keys of {some(risks.owners_to_list)} (" + risks.password_command + ")"
+            yield f"let hsmctl list the keys of {some(risks.owners_to_list)}: " + risks.password_command
         if risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
-        yield "ask AWS Support (" + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"}) + ")"
+        yield "ask AWS Support: " + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"})
     if all(copy.is_out_of_reach for copy in risks.copies):
         yield waive(LAST_COPY_WAIVER) + " if you know of the deletion or accept the loss"
     else:

@@ -15,6 +15,7 @@ from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.text_format import brief, counted, printable
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.net.rules.finding import NetVerdict
@@ -35,11 +36,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED
 from hsmctl.sync.rules.situation import Purchase, Situation
+from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys, owner_names
 
 Steps = tuple[NextStep, ...]
 
 _CHANGES_OF_HSMS = frozenset({"hsm add", "hsm remove", "hsm replace", "cluster scale"})
 _LONGEST_CREATION = timedelta(hours=1)
+ATTACH_EVIDENCE = "Attach the evidence, in which names are redacted."
 _COPIES = "AWS copies keys in the background."
 _ONE_IS_ENOUGH = "An HSM was added for this already, and that did not repair it."
 
@@ -186,9 +189,19 @@ class _MissingKey:
             return _mark_due(hold, wait, _support(situation, _ONE_IS_ENOUGH))
         if situation.copies_at_risk(self._faulty):
             return self._locating_steps(hold, wait)
+        if situation.unlisted_owners:
+            return self._steps_beside_unlisted_owners(hold, wait, add)
         return _with_choice(
             hold, wait, _support(situation), add, verify, *(replace(step, done=False) for step in removal)
         )
+
+    def _steps_beside_unlisted_owners(self, hold: NextStep, wait: NextStep, add: NextStep) -> Steps:
+        """Offer to have every key listed before an HSM is bought, because the removal would be refused."""
+        situation = self._situation
+        first_choice = _listing_step(situation, self._faulty)
+        cost = _cost(situation, len(self._faulty))
+        says = f"Then only {LAST_COPY_WAIVER} removes {some_hsms(self._faulty)}. {cost}"
+        return _with_choice(hold, wait, first_choice, replace(add, says=says))
 
     def _locating_steps(self, hold: NextStep, wait: NextStep) -> Steps:
         """Return the steps while the faulty HSM is unknown. They buy no HSM, since the removal would be refused."""
@@ -203,6 +216,8 @@ class _MissingKey:
         situation = self._situation
         counted_at = max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
         if self._is_shown(counted_at) and not situation.copies_at_risk(self._faulty):
+            if situation.unlisted_owners:
+                return _mark_due(hold, *earlier, replace(verify, done=True), _listing_step(situation, self._faulty))
             return _mark_due(replace(hold, done=True), *earlier, replace(verify, done=True), *removal)
         obstacle = self._obstacle()
         if (situation.reading_failure or not self._is_listed) and self._seen_at() < counted_at:
@@ -336,7 +351,7 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
             return _mark_due(_support(situation, f"{hsm.hsm_id} could not be created, and the hold keeps it there."))
         remove = Command("hsm remove", hsm.hsm_id, cluster=situation.cluster.cluster_id)
         return _mark_due(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", remove))
-    add = _add(situation, leaving, "AWS may also replace it by itself.")
+    add = _add(situation, leaving, "AWS may do that itself.")
     remaining = situation.remaining(leaving)
     remaining_ids = {other.hsm_id for other in remaining}
     bought_ids = replacements(hsm, situation)
@@ -351,6 +366,8 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     if keys_at_risk or situation.counts_most_keys(leaving):
         why = f"{hsm.hsm_id} may hold the last copy of a key, so do not remove it."
         return _mark_due(add, check, _support(situation, why))
+    if situation.unlisted_owners and hsm.hsm_id in hsms_that_missed_keys(situation.problems):
+        return _mark_due(add, check, _listing_step(situation, leaving))
     release, *removal = _removal(situation, leaving, "it has failed")
     return _mark_due(add, check, *([release] if situation.hold else []), *removal)
 
@@ -420,8 +437,24 @@ def _read_each_hsm(situation: Situation, title: str) -> NextStep:
 
 def _support(situation: Situation, why: str = "") -> NextStep:
     command = Command("sync evidence", cluster=situation.cluster.cluster_id, options={"--out": "case.json"})
-    says = f"{why} Attach the evidence, in which names are redacted.".strip()
+    says = f"{why} {ATTACH_EVIDENCE}".strip()
     return NextStep(StepAction.EVIDENCE, "Ask AWS Support", says, command)
+
+
+def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
+    """Return the step for HSMs that have missed a key, while the keys of some users are unknown."""
+    owners = owner_names(situation.unlisted_owners)
+    risk = f"{some_hsms(faulty)} may hold the last copy of a key of {owners}"
+    if not situation.password_command:
+        return _support(situation, f"{risk}, so only {LAST_COPY_WAIVER} removes it.")
+    says = f"{risk}. Check again afterwards."
+    return NextStep(StepAction.REPLACE, "Let hsmctl list all keys", says, situation.password_command)
+
+
+def _cost(situation: Situation, hsm_count: int) -> str:
+    if situation.price_per_hour is None:
+        return "Both are billed until you remove the old."
+    return f"It costs {hsm_count * situation.price_per_hour:.2f} USD more per hour until you remove the old."
 
 
 def _add(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep:
@@ -432,13 +465,9 @@ def _add(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep
         "--allow-degraded": f"replacing {names}" if situation.failed_hsms else "",
         "--update-clients": situation.has_client_hosts,
     }
-    cost = "Both are billed by the hour until you remove the old."
-    if situation.price_per_hour is not None:
-        cost = f"It costs {len(zones) * situation.price_per_hour:.2f} USD more per hour until you remove the old."
+    cost = _cost(situation, len(zones))
     command = Command("hsm add", cluster=situation.cluster.cluster_id, options=options)
-    return NextStep(
-        StepAction.REPLACE, addition_title(zones), f"The new HSM replaces {names}. {caveat} {cost}", command
-    )
+    return NextStep(StepAction.REPLACE, addition_title(zones), f"It replaces {names}. {caveat} {cost}", command)
 
 
 def addition_title(zones: Sequence[str]) -> str:

@@ -22,6 +22,7 @@ from hsmctl.state.rules.observation import RECENT, Method, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.last_copy import is_at_risk, uneven_copies
+from hsmctl.sync.rules.unlisted_owners import last_unlisted_owners
 
 FIRST_METRICS = timedelta(minutes=30)
 """The time that an HSM gets from its request to its first values in CloudWatch."""
@@ -101,11 +102,18 @@ class Situation:
     price_per_hour: Decimal | None = None
     interrupted: Sequence[str] = ()
     """The ids of the cluster's open operations that no process is running."""
+    password_command: str = ""
+    """The command that lets checks list the keys of the `unlisted_owners`; empty if there is none."""
 
     @cached_property
     def problems(self) -> tuple[OpenProblem, ...]:
         """Return what the observations leave open."""
         return open_problems(self.observations, self.cluster, self.now)
+
+    @property
+    def unlisted_owners(self) -> tuple[str, ...]:
+        """Return the crypto users whose keys the last check did not list."""
+        return last_unlisted_owners(self.observations, self.now) or ()
 
     @property
     def failed_hsms(self) -> list[Hsm]:

@@ -247,10 +247,10 @@ def problems(made: World) -> list[str]:
 
 def test_a_missing_key_is_one_problem_and_certain_after_15_minutes() -> None:
     made, probably = lost_key(), f"Key key-0 is missing, probably on {HSMS[1]}"
-    assert check(made).out.startswith(f"× lab: {probably} (since ")
+    assert check(made).out.startswith(f"× lab: {probably} (for 30 min)")
     assert problems(made) == [probably]
     made.clock.sleep(16 * 60)
-    assert check(made).out.startswith(f"× lab: Key key-0 is missing on {HSMS[1]} (since ")
+    assert check(made).out.startswith(f"× lab: Key key-0 is missing on {HSMS[1]} (for 46 min)")
     made.consoles.cluster.keys, made.estate.keys = keys(5), {}
     assert (check(made, "--via", "host").code, len(problems(made))) == (ExitCode.OK, 1)
     assert (check(made).code, problems(made)) == (ExitCode.OK, [])
@@ -264,14 +264,14 @@ def test_the_keys_that_one_hsm_lacks_are_one_short_problem(command: str) -> None
     check(made)
     text = hsmctl(made, *command.split(), context=PROD).out
     assert text.count("× lab: Key") == 1
-    _, others, why, effect, _, step, *_ = text[text.index("× lab: Key") :].splitlines()
+    _, others, effect, _, step, *_ = text[text.index("× lab: Key") :].splitlines()
     assert others == "  Also missing: key-1, key-2"
-    assert f"2 on {HSMS[1]}" in why
     assert "Do not delete" in effect
     assert step.startswith(f"  next: hsmctl sync hold set {CLUSTER}")
     assert "hold release" not in text
     wide = hsmctl(made, *command.split(), "-o", "wide", context=PROD).out
     assert wide.count("cluster-coverage") == 3
+    assert f"2 on {HSMS[1]}" in wide
     assert "hold release" in wide
 
 

@@ -95,6 +95,8 @@ def _passing(evidence: ClusterEvidence, metric: str, history: CountHistory) -> C
         headline=f"{finding.headline}; a copy may be in progress",
         hsms=tuple(sorted(history.latest_gaps)),
         since=last_minute.since if last_minute else None,
+        effect="Nothing is wrong unless the difference lasts for 15 minutes.",
+        steps=(),
     )
 
 
@@ -107,8 +109,7 @@ def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: Eviden
             check = Command("sync check", cluster=evidence.cluster_id)
             steps = (NextStep(StepAction.CHECK, "Run a sync check", "It shows which key or user differs.", check),)
     else:
-        effect = "The listed keys do not explain this: the metrics lag, or keys of other crypto users differ."
-        effect += " To list those, store the passwords of their owners."
+        effect = "The metrics lag, or keys of other crypto users differ. To list those, store their passwords."
     return CoverageFinding(
         EvidenceKind.COUNT,
         metric,

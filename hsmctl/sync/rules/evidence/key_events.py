@@ -53,11 +53,6 @@ def logged_keys(
     return logged
 
 
-def has_key_changes(logs: Mapping[str, Sequence[AuditEntry]]) -> bool:
-    """Return whether a key was created, copied or deleted."""
-    return bool(_events(logs))
-
-
 def has_unlisted_key(logs: Mapping[str, Sequence[AuditEntry]], keys: Sequence[ReportedKey], before: datetime) -> bool:
     """Return whether a key from before this time still exists, and is none of these. Logs name no key's owner."""
     handles: set[int] = set()

@@ -39,6 +39,7 @@ from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.stored_findings import to_details
 from hsmctl.sync.rules.key_scope import UnlistedReason
 from hsmctl.sync.rules.sightings import key_sightings, seen_key, with_problem_ids
+from hsmctl.sync.rules.unlisted_owners import UNLISTED_OWNERS
 from hsmctl.token.rules.key import ObjectClass
 
 MOST_DETAILED = 100
@@ -92,6 +93,9 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
     if evidence.are_counts_enough and evidence.reaches_all:
         subjects.add(COUNTED_KEYS)
         unlisted_users = evidence.unlisted_owners
+    details = dict(observation.details)
+    if evidence.keys is not None and evidence.unlisted_owners:
+        details[UNLISTED_OWNERS] = list(evidence.unlisted_owners)
     gaps = [
         stored_finding(finding, Subject(Topic.CHECK, finding.source))
         for finding in report.problems
@@ -107,6 +111,7 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
         verdict=report.verdict,
         says=report.summary,
         unlisted_users=unlisted_users,
+        details=details,
     )
 
 

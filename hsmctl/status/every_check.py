@@ -1,0 +1,117 @@
+"""`status --all`: the status of clusters, joined with a new sync check and a check of every client host.
+
+Unlike a plain status it logs in to the HSMs, as `sync check` does. It changes nothing and uses no key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any, NamedTuple
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Conflict, Denied, Unreachable
+from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
+from hsmctl.base.fanout import each
+from hsmctl.connection import Connection, Service
+from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.status import ClusterStatus, worst_first
+from hsmctl.status.status import StatusChecks, StatusOptions
+from hsmctl.sync.check_sources import plain_levels
+from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+
+CheckClients = Callable[[Connection, Cluster, float], dict[str, Outcome[tuple[ClientFinding, ...]]]]
+"""Checks the client hosts of a cluster within so many seconds. `app/cluster_clients.py` has that function."""
+
+_PART_FOR_CHECKS = 0.95
+"""The rest of the time lets a late check report what it has seen."""
+
+
+class _Check(NamedTuple):
+    """One check of one cluster; a timeout names it."""
+
+    noun: str
+    cluster_id: str
+
+    def __str__(self) -> str:
+        return f"the {self.noun} check of {self.cluster_id}"
+
+
+class EveryCheck(Service):
+    """Runs every check of the health of the clusters of one region, and makes one list of their problems."""
+
+    def ask_passwords(self, names: Sequence[str]) -> None:
+        """Ask for the passwords that are not stored, before threads start. `names` are clusters; empty for all."""
+        with suppress(Conflict, Denied, Unreachable):  # `look` reports why the clusters cannot be listed
+            for cluster in filter(_serves_clients, self.use(StatusChecks).clusters(names)):
+                if self._can_list_keys(cluster):
+                    self.use(KeyListings).ask_passwords(cluster.cluster_id)
+
+    def look(
+        self, options: StatusOptions, check_clients: CheckClients, *, may_prompt: bool = False
+    ) -> tuple[ClusterStatus, ...]:
+        """Return the status of every cluster, worst first. A check that fails or is late costs only its own result.
+
+        Raises:
+            HsmctlError: the clusters could not be listed; see `StatusChecks.look`.
+        """
+        deadline = self.clock.monotonic() + options.seconds
+        status_checks = self.use(StatusChecks)
+        statuses = status_checks.look(replace(options, host=False))
+        clusters = [status.cluster for status in statuses if _serves_clients(status.cluster)]
+        seconds = (deadline - self.clock.monotonic()) * _PART_FOR_CHECKS
+        until = self.clock.monotonic() + seconds
+        checks: dict[_Check, Callable[[], Any]] = {}
+        for cluster in clusters:
+            checks[_Check("client", cluster.cluster_id)] = partial(check_clients, self.connection, cluster, seconds)
+            if self._can_list_keys(cluster):
+                checks[_Check("sync", cluster.cluster_id)] = partial(
+                    self._check_keys, cluster, until, may_prompt=may_prompt
+                )
+        _ = self.connection.history, self.connection.console  # made now, so that all threads use the same
+        outcomes = dict(each(list(checks), lambda check: checks[check](), clock=self.clock, deadline=deadline))
+
+        joined_statuses = []
+        for status in statuses:
+            cluster_id = status.cluster.cluster_id
+            if status.facts is None or not _serves_clients(status.cluster):
+                joined_statuses.append(status)
+                continue
+            facts = replace(status.facts, at=self.clock.now(), memory=status_checks.stored(cluster_id))
+            facts = _with_checks(
+                facts, outcomes.get(_Check("sync", cluster_id)), outcomes[_Check("client", cluster_id)]
+            )
+            joined_statuses.append(status_checks.evaluate(facts, options, deadline))
+        return worst_first(joined_statuses)
+
+    def _can_list_keys(self, cluster: Cluster) -> bool:
+        return EvidenceLevel.LOGIN in plain_levels(self.connection.context_of(cluster))
+
+    def _check_keys(self, cluster: Cluster, until: float, *, may_prompt: bool) -> CoverageReport:
+        levels = frozenset(EvidenceLevel)
+        return self.use(SyncChecks).check_cluster(cluster, levels, deadline=until, may_prompt=may_prompt)
+
+
+def _serves_clients(cluster: Cluster) -> bool:
+    return bool(cluster.active_hsms) and cluster.state.in_service and not cluster.is_temporary
+
+
+def _with_checks(
+    facts: Facts,
+    report: Outcome[CoverageReport] | None,
+    hosts: Outcome[dict[str, Outcome[tuple[ClientFinding, ...]]]],
+) -> Facts:
+    """Add the results of both checks. The counts of the plain status stay if the sync check has failed."""
+    client_checks = value_or(hosts, {})
+    if isinstance(hosts, Failed):
+        client_checks = dict.fromkeys(facts.client_hosts, hosts)
+    facts = replace(facts, client_checks=client_checks)
+    if isinstance(report, Ok):
+        return replace(facts, coverage=report)
+    return replace(facts, own_check=report)

@@ -1,0 +1,23 @@
+"""The command that lets hsmctl list the keys of further crypto users."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from hsmctl.connection import Connection, is_stored
+from hsmctl.host.rules.user import KMS_USER
+from hsmctl.password.places import PasswordPlaces
+
+
+def password_command(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:
+    """Return the command that says where the passwords of these users are stored.
+
+    It is empty if that would not help: for the user of KMS, for passwords that are stored already, and while the
+    context has no first crypto user.
+    """
+    users = [
+        user for user in sorted({*owners} - {KMS_USER}) if not is_stored(connection.checking_source(cluster_id, user))
+    ]
+    if not users or not connection.context_of(cluster_id).user:
+        return ""
+    return connection.use(PasswordPlaces).missing_place_command(cluster_id, *users)

@@ -1,0 +1,55 @@
+"""Crypto users whose keys nobody has listed, and the HSMs that may hold the only copy of such a key.
+
+An HSM that has missed or lost one key was out of step with the others, so it may also have a key that they lack. Counts
+cannot rule that out: a key too many and a key too few leave the count as it was.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from datetime import datetime
+
+from hsmctl.base.text_format import printable, some
+from hsmctl.state.rules.observation import RECENT, Method, Observation, keys_of
+from hsmctl.state.rules.open_problems import OpenProblem
+
+UNLISTED_OWNERS = "unlisted_owners"
+"""The detail of a sync check's observation that names them, even if AWS counts no key beyond those listed."""
+
+
+def last_unlisted_owners(observations: Sequence[Observation], now: datetime) -> tuple[str, ...] | None:
+    """Return the crypto users whose keys the last check did not list; None if no recent check has looked at keys."""
+    checks = [look for look in observations if look.verdict and look.has_checked_keys]
+    checks = [check for check in checks if now - check.at <= RECENT]
+    if not checks:
+        return None
+    owners: set[str] = set()
+    for check in checks:
+        if check.scope.method is Method.READING:  # it knows only the users that the counts leave open
+            owners = {owner for owner in owners if keys_of(owner) not in check.scope.subjects}
+        else:
+            owners = set()
+        owners.update(check.unlisted_users)
+        if isinstance(stored := check.details.get(UNLISTED_OWNERS), list):
+            owners.update(map(str, stored))
+    return tuple(sorted(owners))
+
+
+def hsms_that_missed_keys(problems: Sequence[OpenProblem]) -> set[str]:
+    """Return the HSMs that lack a key which is not new. A guess counts only for HSMs that were not read."""
+    hsm_ids: set[str] = set()
+    for problem in problems:
+        finding = problem.finding
+        if finding.key is None or not finding.is_partial or finding.is_new:
+            continue
+        guessed_ids = {*finding.hsms}
+        if problem.reading and problem.read_in:
+            hsm_ids.update(problem.reading.hsms)
+            guessed_ids -= {*problem.read_in.scope.hsms}
+        hsm_ids.update(guessed_ids)
+    return hsm_ids
+
+
+def owner_names(owners: Collection[str]) -> str:
+    """Name these users in a sentence; without any, the cluster's users are unknown."""
+    return printable(some(sorted(owners))) or "any crypto user"
