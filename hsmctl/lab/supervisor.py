@@ -24,7 +24,7 @@ from hsmctl.lab.aws.group_rules import GroupRules
 from hsmctl.lab.aws.kms import EmulatedKms
 from hsmctl.lab.aws.kms_session import ClusterSession
 from hsmctl.lab.aws.kms_state import KmsSurroundings
-from hsmctl.lab.aws.log_search import LogSearch
+from hsmctl.lab.aws.log_search import FilterLogEvents
 from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.aws.network_changes import NetworkChanges
 from hsmctl.lab.aws.network_operations import network_gaps
@@ -38,7 +38,7 @@ from hsmctl.lab.context import CRYPTO_USER, write_context
 from hsmctl.lab.faults.backup import BackupFaults
 from hsmctl.lab.faults.certificate import CertificateFaults
 from hsmctl.lab.faults.client import ClientFaults
-from hsmctl.lab.faults.control_plane import AwsFaults, TamperedService, metric_distortion
+from hsmctl.lab.faults.control_plane import AwsFaults, TamperedService, log_distortion, metric_distortion
 from hsmctl.lab.faults.effect import Effects
 from hsmctl.lab.faults.fault import ActiveFaults, Family
 from hsmctl.lab.faults.injection import FaultInjector, Handler
@@ -175,7 +175,9 @@ class _Parts:
                 **group_rules.gaps(),
                 **changes.gaps(),
                 ("ec2", "DescribeVpcEndpointServices"): cloudhsm.describe_endpoint_services,
-                ("logs", "FilterLogEvents"): LogSearch(vpc, self.rest, active, self.clock.present),
+                ("logs", "FilterLogEvents"): FilterLogEvents(
+                    vpc, self.rest, partial(log_distortion, active), self.clock.present
+                ),
                 ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest, effects.backdated_faults),
                 **network,
                 ("ec2", "DescribeNetworkInterfaces"): interfaces.answer,

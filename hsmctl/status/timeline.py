@@ -14,23 +14,30 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, within
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.audit_logs import LARGE_LOG, MEDIUM_LOG, AuditLogs, LogRequest, shortly_before
 from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.rules.log_search import FAILURES
 from hsmctl.connection import Service
 from hsmctl.status.io.cloudtrail import AwsCloudTrail, CloudTrailEvents
+from hsmctl.status.rules.event_labels import with_labels
 from hsmctl.status.rules.timeline import (
     CLOUDTRAIL_DELAY,
     CloudTrailEvent,
     EventSource,
+    Importance,
     SourceRead,
     Timeline,
     TimelineEvent,
     changes_by_others,
     is_about,
+    log_note,
+    log_remark,
     of_journal,
     of_stream,
     of_trail,
     timeline,
 )
+from hsmctl.sync.key_labels import KeyLabels
 
 HISTORY = timedelta(days=90)
 """How far CloudTrail's event history goes back."""
@@ -49,6 +56,8 @@ class _Scope:
     cluster_id: str
     since: datetime
     until: datetime
+    wanted: Importance
+    deadline: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +67,9 @@ class _SourceEvents:
     events: Sequence[TimelineEvent] = ()
     remark: str = ""
     """Why it is incomplete."""
+    error: HsmctlError | None = None
+    """What ended the reading early."""
+    note: str = ""
     more_queries: Sequence[_SourceQuery] = ()
     """Further sources that were found; a source that has some has no events of its own."""
 
@@ -77,13 +89,22 @@ class _SourceQuery:
 class Timelines(Service):
     """The history of the clusters of one region."""
 
-    def collect(self, cluster_id: str, since: datetime, until: datetime, seconds: float) -> Timeline:
+    def collect(
+        self,
+        cluster_id: str,
+        since: datetime,
+        until: datetime,
+        seconds: float,
+        *,
+        wanted: Importance = Importance.ALARM,
+    ) -> Timeline:
         """The events of a cluster between two times; what is silent after `seconds` counts as not read.
 
-        A deleted cluster has events too, but not those of its interfaces.
+        A deleted cluster has events too, but not those of its interfaces. Of a large audit log, the events that are
+        less important than `wanted` may be left out.
         """
         deadline = self.clock.monotonic() + seconds
-        scope = _Scope(cluster_id, since, until)
+        scope = _Scope(cluster_id, since, until, wanted, deadline)
         self.account.ahead(scope, partial(self._start_hsm_sources, scope))
         queries = [
             _SourceQuery(EventSource.CLOUDTRAIL, "cloudhsm", self._cloudhsm_events),
@@ -98,7 +119,7 @@ class Timelines(Service):
             events += [event for answer, _ in answers for event in answer.events]
             sources += [source for answer, source in answers if not answer.more_queries]
             queries = [query for answer, _ in answers for query in answer.more_queries]
-        return timeline(cluster_id, since, until, events, sources)
+        return timeline(cluster_id, since, until, with_labels(events, self.use(KeyLabels).recall(cluster_id)), sources)
 
     def read_ahead(self) -> None:
         """Start to read the recent changes that `add_activity_warnings` needs."""
@@ -142,14 +163,14 @@ class Timelines(Service):
 
         answers = []
         for query, outcome in each(queries, read, clock=self.clock, deadline=deadline):
-            error = None
-            if isinstance(outcome, Failed):
-                answer = _SourceEvents()
-                error = outcome.error
-            else:
-                answer = outcome.value
+            answer = _SourceEvents(error=outcome.error) if isinstance(outcome, Failed) else outcome.value
             source = SourceRead(
-                source=query.source, name=query.name, found=len(answer.events), remark=answer.remark, error=error
+                source=query.source,
+                name=query.name,
+                found=len(answer.events),
+                remark=answer.remark,
+                error=answer.error,
+                note=answer.note,
             )
             answers.append((answer, source))
         return answers
@@ -193,11 +214,23 @@ class Timelines(Service):
         return _SourceQuery(EventSource.AUDIT, hsm_id, partial(self._stream_events, hsm_id))
 
     def _stream_events(self, hsm_id: str, scope: _Scope) -> _SourceEvents:
-        logged = self.use(AwsAuditLog).entries(scope.cluster_id, hsm_id, scope.since, scope.until)
-        remark = ""
-        if logged.unreadable:
-            remark = f"{logged.unreadable} log events could not be parsed"
-        return _SourceEvents(list(of_stream(hsm_id, logged.entries, self.clock.now())), remark)
+        request = LogRequest(
+            cluster_id=scope.cluster_id,
+            since=scope.since,
+            until=scope.until,
+            whole_up_to=LARGE_LOG if scope.wanted is Importance.SESSION else MEDIUM_LOG,
+            searches=(FAILURES,),
+            names_actors=True,
+        )
+        log = self.use(AuditLogs).read(request, [hsm_id], shortly_before(scope.deadline, self.clock))[hsm_id]
+        events = of_stream(hsm_id, log.entries, self.clock.now(), has_other_hsms=self._has_several_hsms(scope))
+        return _SourceEvents(list(events), log_remark(log, scope.wanted), log.error, log_note(log))
+
+    def _has_several_hsms(self, scope: _Scope) -> bool:
+        try:
+            return any(len(cluster.active_hsms) > 1 for cluster in self.account.described([scope.cluster_id]))
+        except HsmctlError:  # the query about the interfaces reports it
+            return False
 
     def _gap_remark(self, recorded: CloudTrailEvents, since: datetime) -> str:
         if recorded.cut:

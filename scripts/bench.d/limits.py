@@ -117,7 +117,7 @@ def audit_log(size: int) -> Work:
 
     def work() -> int:
         world = World()
-        world.audit.logs = {hsm: log.entries(CLUSTER, hsm, NOW, NOW).entries for hsm in HSMS}
+        world.audit.logs = {hsm: log.entries(CLUSTER, hsm, NOW, NOW, most=size).entries for hsm in HSMS}
         return len(missed(world.audit.logs)) or in_memory(world, "timeline --since 7d --timeout 1h")
 
     return work

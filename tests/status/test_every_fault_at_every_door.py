@@ -82,6 +82,9 @@ metrics-gaps         0 0 0 0 0
 s3-down              0 0 0 0 0
 trail-denied         0 0 0 0 0
 logs-denied          0 0 0 0 0
+logs-late            0 0 0 0 0
+logs-busy            0 0 0 0 0
+logs-second-layout   0 0 0 0 0
 net-route            1 1 6 6 0  app1
 net-acl              1 1 6 6 0  app1
 net-acl-replies      1 1 6 6 0  app1

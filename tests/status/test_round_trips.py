@@ -24,7 +24,7 @@ class Round:
             setattr(adapter, name, self._delayed(getattr(adapter, name)))
 
     def _delayed(self, request):
-        return lambda *arguments: (self._all_sent.wait(), request(*arguments))[1]
+        return lambda *arguments, **options: (self._all_sent.wait(), request(*arguments, **options))[1]
 
 
 class TwoRounds(World):

@@ -5,30 +5,33 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from hsmctl.aws.errors import translated
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fanout import each
 from hsmctl.cluster.rules.audit_log import AuditEntry, entry
+from hsmctl.cluster.rules.log_search import EVERYTHING, LogSearch
 from hsmctl.connection import Connection, Service
 
 _logger = logging.getLogger(__name__)
+PAGE = 500
+"""The usual number of entries to fetch, about 0.2 MB."""
+_NEWEST_FIRST_SINCE = datetime(2024, 1, 1, tzinfo=UTC)
+"""CloudWatch Logs returns older events only oldest first (API reference, startFromHead)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuditLogEntries:
-    """Entries of a log stream in a period."""
+    """Entries of a log stream in a period, oldest first."""
 
     entries: Sequence[AuditEntry]
     unreadable: int = 0
     """Number of events that are not audit entries."""
-
-
-_MAX_ENTRIES = 250_000
-"""Most entries to read of one HSM's audit log."""
+    cut_at: datetime | None = None
+    """The time up to which there may be more; None if these are all."""
 
 
 _STREAM_TIME_DELAY = timedelta(hours=2)
@@ -68,32 +71,58 @@ class AwsAuditLog(Service):
                     "check that the role AWSServiceRoleForCloudHSM exists and may create log groups",
                 ) from error
 
-    def entries(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditLogEntries:
-        """Return the entries of one stream.
+    def entries(
+        self,
+        cluster_id: str,
+        hsm_id: str,
+        since: datetime,
+        until: datetime,
+        *,
+        search: LogSearch = EVERYTHING,
+        most: int = 250_000,
+    ) -> AuditLogEntries:
+        """Return the newest entries of one stream that match, about `most` of them.
 
         Raises:
             Denied: IAM does not allow logs:FilterLogEvents.
             Unreachable: CloudWatch Logs did not answer.
         """
-        request: dict[str, Any] = {
-            "logGroupName": _group(cluster_id),
-            "logStreamNames": [hsm_id],
-            "startTime": int(since.timestamp() * 1000),
-            "endTime": int(until.timestamp() * 1000),
-        }
-        parsed_events: list[AuditEntry | None] = []
+        events: list[Mapping[str, Any]] = []
+        cut_at = None
+        if until >= _NEWEST_FIRST_SINCE:
+            request = _request(cluster_id, hsm_id, max(since, _NEWEST_FIRST_SINCE), until, search)
+            events, has_more = self._events({**request, "startFromHead": False}, most)
+            if has_more:
+                cut_at = min(filter(None, map(_time_of, events)), default=until)
+        if since < _NEWEST_FIRST_SINCE and not cut_at:
+            end = min(until, _NEWEST_FIRST_SINCE - timedelta(milliseconds=1))
+            older, has_more = self._events(_request(cluster_id, hsm_id, since, end, search), most)
+            if has_more:  # they are not the newest
+                cut_at = end
+            else:
+                events += reversed(older)
+        entries = list(filter(None, (_entry(event["message"]) for event in reversed(events))))
+        entries.sort(key=lambda logged: (logged.at, logged.sequence))
+        return AuditLogEntries(entries=entries, unreadable=len(events) - len(entries), cut_at=cut_at)
+
+    def oldest_entry(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditEntry | None:
+        """Return the first entry of a period, if it can be parsed; raises as `entries` does."""
+        events, _ = self._events(_request(cluster_id, hsm_id, since, until, EVERYTHING), 1)
+        if events:
+            return _entry(events[0]["message"])
+        return None
+
+    def _events(self, request: dict[str, Any], most: int) -> tuple[list[Mapping[str, Any]], bool]:
+        """Return the first events, and whether more may follow. A page can be empty although more follow."""
+        events: list[Mapping[str, Any]] = []
         with translated("logs:FilterLogEvents"):
-            while True:
-                page = self.aws.client("logs").filter_log_events(**request)
-                parsed_events += [_entry(event["message"]) for event in page["events"]]
-                if len(parsed_events) > _MAX_ENTRIES:
-                    why = f"more than {_MAX_ENTRIES:,} entries in this period"
-                    raise Unreachable(f"audit log of {hsm_id}", why, "choose a shorter period with --since")
+            while len(events) < most:
+                page = self.aws.client("logs").filter_log_events(**request, limit=min(10_000, most - len(events)))
+                events += page["events"]
                 if not page.get("nextToken"):
-                    break
-                request["nextToken"] = page["nextToken"]
-        entries = [event for event in parsed_events if event is not None]
-        return AuditLogEntries(entries=entries, unreadable=len(parsed_events) - len(entries))
+                    return events, False
+                request = {**request, "nextToken": page["nextToken"]}
+        return events, True
 
 
 def readable_logs(
@@ -112,6 +141,27 @@ def readable_logs(
         else:
             _logger.info("the audit log of %s was not read: %s", hsm_id, outcome.error)
     return dict(sorted(logs.items()))
+
+
+def _request(cluster_id: str, hsm_id: str, since: datetime, until: datetime, search: LogSearch) -> dict[str, Any]:
+    request = {
+        "logGroupName": _group(cluster_id),
+        "logStreamNames": [hsm_id],
+        "startTime": max(0, round(since.timestamp() * 1000)),
+        "endTime": max(0, round(until.timestamp() * 1000)),
+    }
+    if search.pattern:
+        request["filterPattern"] = search.pattern
+    return request
+
+
+def _time_of(event: Mapping[str, Any]) -> datetime | None:
+    """Return the time by which CloudWatch Logs sorts an event; that of its entry if the answer has none."""
+    if "timestamp" in event:
+        return datetime.fromtimestamp(event["timestamp"] / 1000, UTC)
+    if parsed := _entry(event["message"]):
+        return parsed.at
+    return None
 
 
 def _group(cluster_id: str) -> str:

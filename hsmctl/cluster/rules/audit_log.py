@@ -96,6 +96,9 @@ SESSIONS = frozenset(
 )
 """Opcodes that every connection logs; they change nothing."""
 
+ROUTINE = frozenset({*SESSIONS, *CREATES, *COPIES, DESTROY_SESSION_KEY, "CN_NIST_AES_WRAP"})
+"""Opcodes that an application may log with every request."""
+
 ALARMING = frozenset(
     {
         *("CN_ZEROIZE", "CN_CREATE_CO", "CN_DELETE_USER", "CN_CHANGE_PSWD", "CN_SET_M_VALUE"),

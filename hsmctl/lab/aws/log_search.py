@@ -11,7 +11,6 @@ from hsmctl.lab.aws.busy_log import BusyLog
 from hsmctl.lab.aws.cloudhsm_request import LabVpc
 from hsmctl.lab.aws.log_patterns import parse_pattern
 from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
-from hsmctl.lab.faults.fault import ActiveFaults
 from hsmctl.lab.hsm.audit_log import HsmLogEntry, in_second_layout
 
 _PAGE_EVENTS = 10_000
@@ -24,13 +23,23 @@ _FIRST_OF_2024 = 1_704_067_200_000
 _DAY = 86_400
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogDistortion:
+    """What the active faults do to the audit log of an HSM."""
+
+    late_seconds: float = 0.0
+    busy_since: float | None = None
+    """When the busy application was turned on, in seconds since the epoch. Its entries begin a day earlier."""
+    has_second_layout: bool = False
+
+
 @dataclass(frozen=True, slots=True)
-class LogSearch:
+class FilterLogEvents:
     """Answers FilterLogEvents from the events that moto holds, as the faults `logs-…` change them."""
 
     vpc: LabVpc
     moto: AwsService
-    active: ActiveFaults
+    distortion_of: Callable[[str], LogDistortion]
     clock: Callable[[], float]
 
     def __call__(self, call: Call) -> Answer:
@@ -47,44 +56,46 @@ class LogSearch:
         described = self.moto.answer(_describe_streams(call, group))  # this also delivers new entries
         if described.status != 200:
             return described
-        page = self._page(self._log(group, streams[0]), streams[0], request)
+        distortion = self.distortion_of(streams[0])
+        log = self._log(group, streams[0], distortion)
+        page = next_page(log, request, has_second_layout=distortion.has_second_layout)
         return Answer(body=json.dumps(page).encode(), content_type="application/x-amz-json-1.1")
 
-    def _log(self, group: str, stream_name: str) -> BusyLog:
+    def _log(self, group: str, stream_name: str, distortion: LogDistortion) -> BusyLog:
         """Return what CloudWatch Logs has received of a stream."""
         from moto.logs.models import logs_backends
 
         stream = logs_backends[self.vpc.account_id][self.vpc.region].groups[group].streams.get(stream_name)
         events = sorted(stream.events if stream else (), key=lambda event: event.timestamp)
         stored = [HsmLogEntry(event.timestamp, event.message) for event in events]
-        delays = [fault.seconds or 0 for fault in self.active.of("logs-late") if fault.hsm in (None, stream_name)]
-        until = int((self.clock() - max(delays, default=0)) * 1000)
-        if delays:
+        until = int((self.clock() - distortion.late_seconds) * 1000)
+        if distortion.late_seconds:
             stored = [entry for entry in stored if entry.milliseconds <= until]
-        busy_faults = self.active.of("logs-busy")
-        if busy_faults and stream and stream_name.startswith("hsm-"):
-            return BusyLog(stored, int(busy_faults[0].since - _DAY) * 1000, until)
+        if distortion.busy_since and stream and stream_name.startswith("hsm-"):
+            return BusyLog(stored, int(distortion.busy_since - _DAY) * 1000, until)
         return BusyLog(stored, until, until)
 
-    def _page(self, log: BusyLog, stream_name: str, request: Mapping[str, Any]) -> dict[str, object]:
-        positions = _positions(log, request)
-        searched = positions[:_SEARCHED_PER_PAGE]
-        rest = positions[_SEARCHED_PER_PAGE:]
-        has_second_layout = bool(self.active.of("logs-second-layout"))
-        events: list[dict[str, object]] = []
-        size = 0
-        for position, entry in log.matching(searched, parse_pattern(request.get("filterPattern", ""))):
-            message = in_second_layout(entry.text) if has_second_layout else entry.text
-            size += len(message) + _EVENT_OVERHEAD
-            if size > _PAGE_BYTES or len(events) == request.get("limit", _PAGE_EVENTS):
-                rest = positions[positions.index(position) :]
-                break
-            times = {"timestamp": entry.milliseconds, "ingestionTime": entry.milliseconds}
-            events.append({"logStreamName": stream_name, **times, "message": message, "eventId": f"{position:056}"})
-        page: dict[str, object] = {"events": events, "searchedLogStreams": []}
-        if rest:
-            page["nextToken"] = f"{rest.start} {rest.stop} {rest.step}"
-        return page
+
+def next_page(log: BusyLog, request: Mapping[str, Any], *, has_second_layout: bool = False) -> dict[str, object]:
+    """Return the answer to a request about one stream."""
+    (stream_name,) = request["logStreamNames"]
+    positions = _positions(log, request)
+    searched = positions[:_SEARCHED_PER_PAGE]
+    rest = positions[_SEARCHED_PER_PAGE:]
+    events: list[dict[str, object]] = []
+    size = 0
+    for position, entry in log.matching(searched, parse_pattern(request.get("filterPattern", ""))):
+        message = in_second_layout(entry.text) if has_second_layout else entry.text
+        size += len(message) + _EVENT_OVERHEAD
+        if size > _PAGE_BYTES or len(events) == request.get("limit", _PAGE_EVENTS):
+            rest = positions[positions.index(position) :]
+            break
+        times = {"timestamp": entry.milliseconds, "ingestionTime": entry.milliseconds}
+        events.append({"logStreamName": stream_name, **times, "message": message, "eventId": f"{position:056}"})
+    page: dict[str, object] = {"events": events, "searchedLogStreams": []}
+    if rest:
+        page["nextToken"] = f"{rest.start} {rest.stop} {rest.step}"
+    return page
 
 
 def _positions(log: BusyLog, request: Mapping[str, Any]) -> range:

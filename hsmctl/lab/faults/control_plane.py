@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
+from hsmctl.lab.aws.log_search import LogDistortion
 from hsmctl.lab.aws.metric_sampler import Distortion
 from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
 from hsmctl.lab.faults.fault import ActiveFaults, Family
@@ -102,4 +103,14 @@ def metric_distortion(active: ActiveFaults, hsm_id: str | None) -> Distortion:
         late_seconds=max((fault.seconds or 0.0 for fault in faults if fault.name == "metrics-late"), default=0.0),
         is_skewed="metrics-skewed" in names,
         has_gaps="metrics-gaps" in names,
+    )
+
+
+def log_distortion(active: ActiveFaults, hsm_id: str) -> LogDistortion:
+    """Return what the active faults do to the audit log of an HSM."""
+    delays = (fault.seconds or 0.0 for fault in active.of("logs-late") if fault.hsm in (None, hsm_id))
+    return LogDistortion(
+        late_seconds=max(delays, default=0.0),
+        busy_since=min((fault.since for fault in active.of("logs-busy")), default=None),
+        has_second_layout=bool(active.of("logs-second-layout")),
     )

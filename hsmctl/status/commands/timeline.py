@@ -13,7 +13,7 @@ from hsmctl.base.command import Command, advice_lines
 from hsmctl.base.errors import Conflict, Denied, ExitCode, UsageError
 from hsmctl.base.fanout import within
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import counted, instant, shortened
+from hsmctl.base.text_format import counted, instant, shortened, some
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.cli.parameters import CLUSTER_NAME, timeout_option
 from hsmctl.cli.session import Session
@@ -40,6 +40,10 @@ class TimelineEventRow:
     """The operation, opcode or kind of record."""
     says: str
     who: str | None
+    who_is_inferred: bool
+    """Whether the user logged in with another session than the one that sent the command."""
+    key_label: str | None
+    """The label of the key, if a listing on this machine has shown it."""
     address: str | None
     """IP address of the caller."""
     on: tuple[str, ...]
@@ -65,6 +69,8 @@ class SourceReadRow:
     why: str | None
     """Why it could not be read, or what is missing."""
     hint: str | None
+    note: str | None
+    """What was left out of a large audit log."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,7 +97,7 @@ class TimelineShown:
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--since", type=TimeOption(), default="24h", show_default=True, help="Start: a time, or how long ago.")
 @click.option("--until", type=TimeOption(), help="End: a time, or how long ago. Default: now.")
-@click.option("--sessions", is_flag=True, help="Include logins and logouts.")
+@click.option("--sessions", is_flag=True, help="Include logins, logouts and session keys.")
 @click.option("--alarms", is_flag=True, help="Show only deletions, opened access and failures.")
 @timeout_option()
 def noun(
@@ -120,9 +126,19 @@ def noun(
         raise UsageError("--since", f"{instant(begin)} is not before {instant(end)}", "--since 24h")
     give_up_at = end_of_limit(connection.clock)
     cluster_id = within(lambda: _cluster_id(session, cluster), "AWS", clock=connection.clock, deadline=give_up_at)
-    timeline = connection.use(Timelines).collect(cluster_id, begin, end, give_up_at - connection.clock.monotonic())
+    wanted = _least_important(sessions=sessions, alarms=alarms)
+    seconds = give_up_at - connection.clock.monotonic()
+    timeline = connection.use(Timelines).collect(cluster_id, begin, end, seconds, wanted=wanted)
     shown = _shown(timeline, sessions=sessions, alarms=alarms)
     return session.show(VIEW, shown, region=connection.aws.plane.region, code=_exit_code(timeline))
+
+
+def _least_important(*, sessions: bool, alarms: bool) -> Importance:
+    if alarms:
+        return Importance.ALARM
+    if sessions:
+        return Importance.SESSION
+    return Importance.CHANGE
 
 
 def _cluster_id(session: Session, cluster: str | None) -> str:
@@ -173,6 +189,8 @@ def _row(event: TimelineEvent) -> TimelineEventRow:
         what=event.what,
         says=event.says,
         who=event.who or None,
+        who_is_inferred=event.is_who_inferred,
+        key_label=event.key_label or None,
         address=event.address or None,
         on=event.on,
         weight=event.weight,
@@ -195,6 +213,7 @@ def _source_row(source: SourceRead) -> SourceReadRow:
         whole=source.whole,
         why=why or None,
         hint=hint or None,
+        note=source.note or None,
     )
 
 
@@ -219,7 +238,9 @@ def _lines(shown: TimelineShown, page: Page) -> Iterator[str]:
         yield from table(columns, lines, wide=page.wide, width=page.width)
     else:
         yield "no events found"
-    if shown.left_out:
+    if note := max((row.note or "" for row in shown.looked), default=""):
+        yield note
+    elif shown.left_out:
         yield f"{counted(shown.left_out, 'login or session event')} hidden (add --sessions)"
     yield from _incomplete_sources(shown.looked)
 
@@ -238,7 +259,10 @@ def _incomplete_sources(sources: Sequence[SourceReadRow]) -> Iterator[str]:
 
 def _event_text(line: EventGroup[TimelineEventRow]) -> str:
     if len(line.members) > 1:
-        return f"{len(line.members)} × {line.kind}"
+        text = f"{len(line.members)} × {line.kind}"
+        if labels := list(dict.fromkeys(event.key_label for event in line.members if event.key_label)):
+            text += f": {some(labels)}"
+        return text
     event = line.first
     if event.failed:
         return f"{event.says}: FAILED, {event.failed}"
@@ -254,9 +278,11 @@ def _resource_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
 def _caller_cell(line: EventGroup[TimelineEventRow], *, wide: bool) -> str:
     """The caller's ARN, or only its last part: the user, or the session of a role."""
     caller = line.first.who or ""
-    if wide:
-        return caller
-    return shortened(caller.rpartition("/")[2] or caller, _MAX_NAME)
+    if not wide:
+        caller = shortened(caller.rpartition("/")[2] or caller, _MAX_NAME)
+    if any(event.who_is_inferred for event in line.members):
+        return f"probably {caller}"
+    return caller
 
 
 def _references(shown: TimelineShown) -> list[str]:

@@ -16,10 +16,12 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Grade
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
+from hsmctl.base.text_format import instant
 from hsmctl.change.rules.operation import Operation, operations
 from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.rules.audit_log import (
     ALARMING,
+    DESTROY_SESSION_KEY,
     NO_CODE,
     OPCODES,
     SESSIONS,
@@ -28,6 +30,8 @@ from hsmctl.cluster.rules.audit_log import (
     MissingEntries,
     gaps,
 )
+from hsmctl.cluster.rules.hsm_log import HsmLog
+from hsmctl.cluster.rules.session_keys import session_key_entries
 from hsmctl.status.rules.event_titles import call_title, entry_subject, entry_title
 
 CLOUDTRAIL_DELAY = timedelta(minutes=15)
@@ -82,7 +86,7 @@ class Importance(Scale):
     """It deletes something, opens access, or failed."""
     CHANGE = "change", Mark.REPORTED
     SESSION = "session", Mark.UNPROVEN
-    """A login or logout."""
+    """A login or logout, or something about a session key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,6 +139,10 @@ class TimelineEvent:
     subject: str = ""
     """The key or user that an entry of an audit log is about."""
     is_about_key: bool = False
+    key_label: str = ""
+    """The label of that key, if a listing has shown it."""
+    is_who_inferred: bool = False
+    """Whether `who` logged in with another session than the one that sent the command."""
     by_cloudhsm: bool = False
     """Whether CloudHSM made this call to another service."""
     parts: tuple[TimelineEvent, ...] = ()
@@ -153,6 +161,8 @@ class SourceRead:
     """Why it could not be read."""
     remark: str = ""
     """Why it is incomplete."""
+    note: str = ""
+    """What was left out of a large audit log, although it is complete for the events that were asked for."""
 
     @property
     def whole(self) -> bool:
@@ -234,12 +244,38 @@ def of_trail(event: CloudTrailEvent, cluster_id: str, source: EventSource) -> Ti
     )
 
 
-def of_stream(hsm_id: str, entries: Sequence[AuditEntry], now: datetime) -> Iterator[TimelineEvent]:
-    """The entries of an HSM's audit log, and the gaps between them."""
+def of_stream(
+    hsm_id: str, entries: Sequence[AuditEntry], now: datetime, *, has_other_hsms: bool = False
+) -> Iterator[TimelineEvent]:
+    """The entries of an HSM's audit log, and the gaps between them; see `session_key_entries` for the last argument."""
+    about_session_keys = session_key_entries(entries, has_other_hsms=has_other_hsms)
     for entry in entries:
-        yield _of_entry(hsm_id, entry)
+        yield _of_entry(hsm_id, entry, is_about_session_key=entry in about_session_keys)
     for gap in gaps(entries):
         yield _of_gap(hsm_id, gap, now)
+
+
+def log_remark(log: HsmLog, wanted: Importance) -> str:
+    """Why a log may lack events that are at least as important as `wanted`; empty if it has them all."""
+    left_out = dict(log.left_out)
+    if wanted is Importance.ALARM:
+        left_out = log.left_out_of(ALARMING)
+    elif wanted is Importance.CHANGE:
+        left_out = log.left_out_of(log.left_out.keys() - SESSIONS - {DESTROY_SESSION_KEY})
+    if left_out:
+        kinds = ", ".join(sorted({f'"{OPCODES.get(opcode, opcode)}"' for opcode in left_out}))
+        return f"too many events, so only the newest of {kinds} are shown; choose a shorter period"
+    if log.has_too_many_matches:
+        return "too many failed commands, so only the newest are shown; choose a shorter period"
+    return log.format_doubt
+
+
+def log_note(log: HsmLog) -> str:
+    """What was not read of a large log; empty for a log that was read whole."""
+    if log.filtered_before is None:
+        return ""
+    start = instant(log.filtered_before)
+    return f"The audit log is large: before {start}, routine events were left out and gaps were not looked for"
 
 
 def join_same_events(ordered: Sequence[TimelineEvent]) -> Iterator[TimelineEvent]:
@@ -248,10 +284,15 @@ def join_same_events(ordered: Sequence[TimelineEvent]) -> Iterator[TimelineEvent
     positions: dict[tuple[str, str, str, str], int] = {}
     for event in ordered:
         if event.source is EventSource.AUDIT:
-            kind = (event.what, event.says, event.who, event.failed)
+            who = event.who if event.what in SESSIONS else ""  # one HSM's log may show the user of a command
+            kind = (event.what, event.says, who, event.failed)
             position = positions.get(kind)
             if position is not None and _is_echo(event, joined[position]):
-                joined[position] = replace(joined[position], on=(*joined[position].on, *event.on))
+                first = joined[position]
+                named = max(first, event, key=lambda logged: (bool(logged.who), not logged.is_who_inferred))
+                joined[position] = replace(
+                    first, on=(*first.on, *event.on), who=named.who, is_who_inferred=named.is_who_inferred
+                )
                 continue
             positions[kind] = len(joined)
         joined.append(event)
@@ -290,22 +331,21 @@ def _clusters_in(event: CloudTrailEvent) -> set[str]:
     return {name for name in event.mentions if name.startswith("cluster-")}
 
 
-def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
+def _of_entry(hsm_id: str, entry: AuditEntry, *, is_about_session_key: bool) -> TimelineEvent:
     failed = ""
     if entry.code == NO_CODE:
         failed = entry.response or "unknown response"
     elif entry.code != SUCCESS:
         failed = f"{entry.code} {entry.response}".strip()
     is_session = entry.opcode in SESSIONS
-    if failed or entry.opcode in ALARMING:
+    if failed or (entry.opcode in ALARMING and not is_about_session_key):
         weight = Importance.ALARM
-    elif is_session:
+    elif is_session or is_about_session_key:
         weight = Importance.SESSION
     else:
         weight = Importance.CHANGE
     says = OPCODES.get(entry.opcode, entry.opcode)
-    # Only entries about a user name a user: the one they are about or, for a login, the one who logs in.
-    who = entry.user if is_session else ""
+    who = entry.user if is_session else entry.actor
     if entry.user and not is_session:
         says += f" {entry.user}"
     if entry.handles:
@@ -326,6 +366,7 @@ def _of_entry(hsm_id: str, entry: AuditEntry) -> TimelineEvent:
         title=entry_title(entry),
         subject=entry_subject(entry),
         is_about_key=bool(entry.handles),
+        is_who_inferred=entry.is_actor_inferred,
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 from typing import ClassVar, NamedTuple
@@ -41,12 +42,15 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted
-from hsmctl.cluster.io.audit_log import AwsAuditLog
-from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.audit_logs import SMALL_LOG, AuditLogs, LogRequest
+from hsmctl.cluster.rules.audit_log import ROUTINE, SUCCESS, AuditEntry
+from hsmctl.cluster.rules.log_search import FAILURES
 from hsmctl.connection import Connection
 from hsmctl.status.rules.event_groups import EventGroup
+from hsmctl.status.rules.event_labels import with_labels
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.timeline import Importance, TimelineEvent, of_stream
+from hsmctl.sync.key_labels import KeyLabels
 
 _DELIVERY_DELAY = timedelta(minutes=15)
 """How far each further reading of the audit log goes back, because entries can be delivered late."""
@@ -64,25 +68,38 @@ class AuditTail(NamedTuple):
     gap: str = ""
     """Why entries may be missing."""
 
-    def continued(self, connection: Connection, cluster_id: str, hsm_id: str, since: datetime) -> AuditTail:
+    def continued(self, connection: Connection, cluster: Cluster, hsm_id: str, since: datetime) -> AuditTail:
         """Add the new entries, on a thread.
 
         Raises:
             HsmctlError: CloudWatch Logs cannot be read.
         """
         now = connection.clock.now()
-        reading = connection.use(AwsAuditLog).entries(
-            cluster_id, hsm_id, max(since, (self.until or since) - _DELIVERY_DELAY), now
+        request = LogRequest(
+            cluster_id=cluster.cluster_id,
+            since=max(since, (self.until or since) - _DELIVERY_DELAY),
+            until=now,
+            whole_up_to=SMALL_LOG if self.until else _MOST_ENTRIES,
+            searches=(FAILURES,),
+            names_actors=True,
         )
-        distinct_entries = dict.fromkeys((*self.entries, *reading.entries))
-        entries = list(distinct_entries)[-_MOST_ENTRIES:]
-        events = sorted(of_stream(hsm_id, entries, now), key=lambda event: event.at)[::-1]
-        gap = ""
+        log = connection.use(AuditLogs).read(request, [hsm_id])[hsm_id]
+        if log.error:
+            raise log.error
+        earlier = self.entries
+        if log.filtered_before:  # otherwise an application's entries would soon push out all others
+            kept = (entry for entry in earlier if entry.opcode not in ROUTINE or entry.code != SUCCESS)
+            earlier = [replace(entry, follows_unread=True) for entry in kept]
+        distinct_entries = sorted(dict.fromkeys((*earlier, *log.entries)), key=lambda entry: entry.at)
+        entries = distinct_entries[-_MOST_ENTRIES:]
+        unlabelled = list(of_stream(hsm_id, entries, now, has_other_hsms=len(cluster.active_hsms) > 1))
+        events = with_labels(unlabelled, connection.use(KeyLabels).recall(cluster.cluster_id))
+        gap = log.format_doubt
         if len(distinct_entries) >= _MOST_ENTRIES:
             gap = f"only the newest {_MOST_ENTRIES:,} entries are shown"
-        elif reading.unreadable:
-            gap = f"the audit log has {counted(reading.unreadable, 'unreadable event')}"
-        return AuditTail(entries, events, now, gap)
+        elif any(entry.follows_unread for entry in entries):
+            gap = "the audit log is large, so older routine events are left out"
+        return AuditTail(entries, sorted(events, key=lambda event: event.at)[::-1], now, gap)
 
 
 LONGEST = timedelta(days=15)
@@ -249,9 +266,7 @@ class HsmScreen(ClusterBaseScreen):
 
     @work(group="audit", exclusive=True)
     async def _read_log(self) -> None:
-        read = partial(
-            self._tail.continued, self.session.connection, self._cluster.cluster_id, self._hsm_id, self._since
-        )
+        read = partial(self._tail.continued, self.session.connection, self.cluster, self._hsm_id, self._since)
         try:
             self._tail = await call(read)
         except HsmctlError as error:

@@ -106,7 +106,8 @@ def event_details(line: TimelineRow, width: int) -> list[Spans]:
         time = instant(last.at)
     title = "" if mark else f"{line.what} {last.failed}".strip()
     what = ("What", title), ("Time", time), ("Where", " ".join(last.on))
-    lines += section("Event", what, width) + section("Caller", (("Who", last.who), ("Address", last.address)), width)
+    who = f"probably {last.who}" if last.is_who_inferred else last.who
+    lines += section("Event", what, width) + section("Caller", (("Who", who), ("Address", last.address)), width)
     source = ("Name", f"{SOURCES[last.source]}, {last.grade}"), ("Operation", last.what), ("Reference", last.reference)
     lines += section("Source", source, width)
     if line.several:
@@ -126,6 +127,11 @@ def _part_fact(event: TimelineEvent) -> tuple[str, str]:
 
 def _when(line: TimelineRow) -> str:
     return f"{line.last.at:%m-%d %H:%M:%S}"
+
+
+def _who(line: TimelineRow) -> str:
+    name = line.last.who.rpartition("/")[2]
+    return f"{name}?" if line.last.is_who_inferred else name
 
 
 def _search_text(line: TimelineRow) -> str:
@@ -159,7 +165,7 @@ def _drawn_where(line: TimelineRow) -> Spans:
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
     TableColumn(heading=("TIME",), text=_when, role=TextRole.MUTED, sort_key=lambda line: line.last.at, width=14),
     TableColumn(heading=("WHAT",), text=_search_text, draw=_what, width=20, fills=True),
-    TableColumn(heading=("WHO",), text=lambda line: line.last.who.rpartition("/")[2], width=12),
+    TableColumn(heading=("WHO",), text=_who, width=12),
     TableColumn(
         heading=("WHERE",),
         text=lambda line: " ".join(line.last.on),
@@ -338,6 +344,8 @@ class TimelineScreen(ClusterBaseScreen):
             yield from verdict_lines(Mark.REPORTED, "no alarms", says, width, "CloudTrail is up to 15 min late")
         for why, sources in _reasons(timeline.unread).items():
             yield from note_lines(sign(Mark.UNREADABLE), f"Could not read {listed(sources, _NAMED)}: {why}", width)
+        if note := max((source.note for source in timeline.looked), default=""):
+            yield from note_lines(sign(Mark.UNPROVEN), note, width)
 
     def _detail(self, room: Size) -> list[Spans]:
         line = self.events.current

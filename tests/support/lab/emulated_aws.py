@@ -25,6 +25,7 @@ from support.initialization.certificates import root
 from hsmctl.lab.aws.cloudhsm import CloudHsm
 from hsmctl.lab.aws.cloudhsm_request import LabSubnet, LabVpc
 from hsmctl.lab.aws.gateway import ControlCall, Gateway, GatewayCredentials, serve
+from hsmctl.lab.aws.log_search import FilterLogEvents, LogDistortion
 from hsmctl.lab.aws.metric_sampler import Distortion, MetricSampler
 from hsmctl.lab.aws.protocol import Answer, AwsService, Call
 from hsmctl.lab.aws.router import Router
@@ -160,7 +161,8 @@ class EmulatedAws:
             rest = create_moto(self.folder, KEY_ID, sources, lambda: time.time() + self.ahead)
             self.cloudhsm.find_subnets = rest.subnets
             trail = create_event_history(self.folder, ACCOUNT, KEY_ID, rest, self.now)
-            return create_router(self, rest, ACCOUNT, KEY_ID, lambda *call: self.before.append(call), trail=trail)
+            logs = {("logs", "FilterLogEvents"): FilterLogEvents(vpc, rest, lambda _: LogDistortion(), self.now)}
+            return create_router(self, rest, ACCOUNT, KEY_ID, lambda *call: self.before.append(call), logs, trail)
         return Router(services={"cloudhsm": self}, gaps={("sts", "GetCallerIdentity"): Sts(ACCOUNT).answer})
 
     def answer(self, call: Call) -> Answer:

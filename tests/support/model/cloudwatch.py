@@ -39,7 +39,7 @@ class CloudWatch:
         self._check_logs()
         return tuple(self._hsms(cluster_id))
 
-    def entries(self, cluster_id, hsm_id, since, until):
+    def entries(self, cluster_id, hsm_id, since, until, **_):
         self._check_logs()
         hsm = self._hsms(cluster_id).get(hsm_id)
         log = hsm.log if hsm else []

@@ -68,7 +68,7 @@ class FakeAuditLog:
             raise self.errors[""]
         return tuple(self.logs)
 
-    def entries(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditLogEntries:
+    def entries(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime, **_: object) -> AuditLogEntries:
         if hsm_id in self.errors:
             raise self.errors[hsm_id]
         return AuditLogEntries(entries=[each for each in self.logs.get(hsm_id, []) if since <= each.at <= until])

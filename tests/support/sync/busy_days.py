@@ -177,7 +177,7 @@ class BusyDay:
     def streams(self, cluster_id, since) -> tuple[str, ...]:
         return HSMS
 
-    def entries(self, cluster_id, hsm_id, since, until) -> AuditLogEntries:
+    def entries(self, cluster_id, hsm_id, since, until, **_) -> AuditLogEntries:
         """Only the entries about keys that are still being copied; no others can matter."""
         now = self.world.clock.monotonic()
         logged = [change for change in self.stragglers if change.at + 3 * MINUTE < now < change.until]

@@ -1,0 +1,59 @@
+"""Who sent a command: its entry names only a session, and an earlier entry the user who logged in there.
+
+In the user guide's samples, an application logs in with one session and works with others, whose handles differ only in
+the lowest bits. AWS does not promise that, so a user who is known only from such a session is inferred.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from hsmctl.cluster.rules.audit_log import LOGIN, SESSIONS, SUCCESS, AuditEntry
+from hsmctl.cluster.rules.log_search import LogSearch
+
+_SESSION_BITS = 12
+_LOGS_OUT = frozenset({"CN_LOGOUT", "CN_APP_FINALIZE"})
+
+
+def application_of(entry: AuditEntry) -> int:
+    """Return what the session handles of one application have in common."""
+    return entry.session >> _SESSION_BITS
+
+
+def login_searches(entry: AuditEntry) -> tuple[LogSearch, LogSearch]:
+    """Return the searches for the logins and logouts of the entry's application, and for those of its own session."""
+    return (
+        LogSearch(all_of=("User Name", hex(application_of(entry)))),
+        LogSearch(all_of=("User Name", hex(entry.session))),
+    )
+
+
+def with_actors(entries: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
+    """Yield the entries of one HSM, oldest first, each with its actor if a login before it shows one."""
+    logins: defaultdict[int, dict[int, str]] = defaultdict(dict)
+    users_by_id: defaultdict[str, set[str]] = defaultdict(set)
+    for entry in entries:
+        users_by_session = logins[application_of(entry)]
+        if entry.opcode == LOGIN and entry.code == SUCCESS:
+            users_by_session[entry.session] = entry.user
+            users_by_id[entry.actor_id].add(entry.user)
+        elif entry.opcode in _LOGS_OUT:
+            others = {session: user for session, user in users_by_session.items() if entry.user not in ("", user)}
+            logins[application_of(entry)] = others
+        if entry.actor or entry.opcode in SESSIONS or not entry.session:
+            yield entry
+        elif entry.session in users_by_session:
+            yield replace(entry, actor=users_by_session[entry.session])
+        else:
+            candidates = set(users_by_session.values())
+            if len(candidates) != 1 and entry.actor_id:
+                candidates = users_by_id[entry.actor_id]
+            yield _with_inferred_actor(entry, candidates)
+
+
+def _with_inferred_actor(entry: AuditEntry, candidates: set[str]) -> AuditEntry:
+    if len(candidates) != 1:
+        return entry
+    return replace(entry, actor=min(candidates), is_actor_inferred=True)

@@ -1,0 +1,63 @@
+"""Tells session keys from token keys in audit logs (user guide, audit log reference and interpreting audit logs).
+
+The entry that creates a key does not say which kind it is. A token key is then copied to the other HSMs, and ends with
+a tombstone. A session key is never copied, and is destroyed or ends with its session, without an entry of its own.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from hsmctl.cluster.rules.audit_log import COPIES, CREATES, DESTROY_SESSION_KEY, SUCCESS, TOMBSTONE, AuditEntry
+
+_ENDS_SESSION = frozenset({"CN_CLOSE_SESSION", "CN_SESSION_CLOSE", "CN_APP_FINALIZE"})
+
+
+def session_key_entries(entries: Iterable[AuditEntry], *, has_other_hsms: bool) -> set[AuditEntry]:
+    """Return the entries of one HSM's log that are shown to be about session keys; when in doubt, an entry is not.
+
+    Without `has_other_hsms` no key is copied, so the end of a session says nothing about the keys that it made.
+    """
+    about_session_keys: set[AuditEntry] = set()
+    uncopied: dict[int, list[AuditEntry]] = {}
+    handles_by_session: defaultdict[int, set[int]] = defaultdict(set)
+    session_key_handles: set[int] = set()
+
+    def end_as_session_key(handle: int) -> None:
+        if handle in uncopied:
+            about_session_keys.update(uncopied.pop(handle))
+            session_key_handles.add(handle)
+
+    for entry in sorted(entries, key=lambda logged: (logged.at, logged.sequence)):
+        if entry.code != SUCCESS:
+            continue
+        if entry.opcode in _ENDS_SESSION and has_other_hsms:
+            for handle in handles_by_session.pop(entry.session, ()):
+                if handle in uncopied and uncopied[handle][0].session == entry.session:
+                    end_as_session_key(handle)
+        elif entry.opcode in CREATES:
+            for handle in _made_by(entry):
+                end_as_session_key(handle)  # a token key keeps its handle until its tombstone
+                uncopied[handle] = [entry]
+                handles_by_session[entry.session].add(handle)
+        elif entry.opcode == DESTROY_SESSION_KEY:
+            about_session_keys.add(entry)
+            for handle in entry.handles:
+                end_as_session_key(handle)
+        elif entry.opcode in COPIES or entry.opcode == TOMBSTONE:
+            for handle in entry.handles:
+                uncopied.pop(handle, None)
+                session_key_handles.discard(handle)
+        elif entry.handles and entry.handles[0] in uncopied:
+            uncopied[entry.handles[0]].append(entry)
+    if has_other_hsms:  # the newest key of a handle that session keys pass on
+        about_session_keys.update(entry for handle in session_key_handles for entry in uncopied.get(handle, ()))
+    return about_session_keys
+
+
+def _made_by(creation: AuditEntry) -> tuple[int, ...]:
+    """Return the handles of the new keys. A second handle of an unwrapped key is that of the wrapping key."""
+    if creation.opcode == "CN_GENERATE_KEY_PAIR":
+        return creation.handles
+    return creation.handles[:1]

@@ -1,0 +1,53 @@
+"""Remembers the labels of a cluster's keys on this machine, so that a key can be named after it was deleted.
+
+The file `key-labels/CLUSTER.json` in the state folder is a cache: if it cannot be read or written, keys have no label.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from datetime import UTC, datetime
+from pathlib import Path
+
+from hsmctl.base.private_files import write_private
+from hsmctl.connection import Service
+from hsmctl.sync.rules.key_labels import ListedLabel, with_listing
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
+
+_logger = logging.getLogger(__name__)
+
+
+class KeyLabels(Service):
+    """The labels that this machine's listings have shown."""
+
+    def remember(self, cluster_id: str, listing: ClusterKeyListing) -> None:
+        """Add a listing of all keys of its users."""
+        if not listing.listed_by:
+            return
+        labels = with_listing(self.recall(cluster_id), listing, self.clock.now())
+        try:
+            write_private(self._path(cluster_id), json.dumps(list(map(_to_row, labels))).encode())
+        except OSError as error:
+            _logger.info("the labels of the keys were not stored: %s", error)
+
+    def recall(self, cluster_id: str) -> list[ListedLabel]:
+        """Return what is known of a cluster's keys, including deleted ones."""
+        try:
+            return [_from_row(*row) for row in json.loads(self._path(cluster_id).read_bytes())]
+        except (OSError, OverflowError, TypeError, ValueError) as error:
+            _logger.debug("no labels of keys are known: %s", error)
+            return []
+
+    def _path(self, cluster_id: str) -> Path:
+        return self.connection.settings.state_folder / "key-labels" / f"{cluster_id}.json"
+
+
+def _to_row(listed: ListedLabel) -> list[object]:
+    times = filter(None, (listed.first_listed, listed.last_listed, listed.missed))
+    return [listed.handle, listed.label, listed.user, *(time.timestamp() for time in times)]
+
+
+def _from_row(handle: int, label: str, user: str, *seconds: float) -> ListedLabel:
+    times = (datetime.fromtimestamp(time, UTC) for time in seconds)
+    return ListedLabel(int(handle), str(label), str(user), *times)
