@@ -17,6 +17,7 @@ from hsmctl.base.evidence import Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import counted, some
+from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
 from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.rules.client_addresses import refusal
@@ -24,6 +25,7 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
     AVAILABILITY,
     CERTIFICATE,
+    CERTIFICATE_EXPIRY,
     TUNNEL,
     ClientFinding,
     ClientState,
@@ -41,12 +43,14 @@ from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
+from hsmctl.state.rules.certificate_list import CertificateStanding, standing_at
 from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.rules.next_steps import unconnected_step
 from hsmctl.sync.rules.situation import Situation
 
 if TYPE_CHECKING:
     from hsmctl.cluster.io.cluster_ca import CustomerCas
+    from hsmctl.state.rules.certificates import SeenCertificate
 
 OTHER_CLUSTER = "cluster"
 """The finding about a host or a component that is configured for another cluster."""
@@ -83,10 +87,37 @@ class ClientChecks(Service):
         """Check a host that was read. With `connect_until`, cloudhsm-cli tries to connect, and the result is stored."""
         self.use(ExpectedClients).remember(state)
         findings = self._check_state(cluster, state, connect_until)
+        findings = (*findings, *self._expiry_findings(cluster, state, findings))
         if connect_until is not None:
             self._remember(cluster, state.host, findings)
             self.use(KeyAvailability).remember(cluster, [state])
         return findings
+
+    def note_certificates(self, cluster: Cluster, state: ClientState) -> tuple[SeenCertificate, ...]:
+        """Tell `status` which certificates a host presents to a cluster, and return them."""
+        notes = self.use(CertificateNotes)
+        if self.other_served_clusters(cluster, state):
+            notes.forget_client(cluster.cluster_id, state.host)
+            return ()
+        return notes.note_client(cluster.cluster_id, state)
+
+    def _expiry_findings(
+        self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding]
+    ) -> Iterator[ClientFinding]:
+        """Warn of each client certificate that is due, unless `findings` already say what is wrong with it."""
+        reported_components = {finding.component for finding in findings if finding.what == CERTIFICATE}
+        for certificate in self.note_certificates(cluster, state):
+            standing = standing_at(self.clock.now(), certificate.not_after)
+            if standing is not CertificateStanding.VALID and certificate.part not in reported_components:
+                verb = "expired" if standing is CertificateStanding.EXPIRED else "expires"
+                yield ClientFinding(
+                    host=state.host,
+                    component=certificate.part,
+                    what=CERTIFICATE_EXPIRY,
+                    level=FindingLevel.WARN,
+                    says=f"its client certificate {verb} on {certificate.not_after:%Y-%m-%d}",
+                    fix=certificate_command(state.host),
+                )
 
     def configuration_findings(self, cluster: Cluster, state: ClientState) -> tuple[ClientFinding, ...]:
         """Compare the files of a host with the cluster, without a connection to an HSM."""

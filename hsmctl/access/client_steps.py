@@ -306,6 +306,9 @@ class ClientSteps(Service):
         state = self.connection.clients.look(expected.host)
         self.use(ExpectedClients).remember(state)
         self.use(ClientChecks).remember_left_clusters(state)
+        if expected.certificate:
+            for cluster in self.account.clusters():
+                self.use(ClientChecks).note_certificates(cluster, state)
         wrong_components = [
             component.name for component in state.components if component.own_tool and not _is_set(component, expected)
         ]

@@ -8,7 +8,7 @@ certificate, the user `admin` can act, and no registered host, KMS or unregister
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
@@ -26,6 +26,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
+from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.client_check import certificate_command
@@ -146,6 +147,7 @@ class MutualTls(AdminPlans):
         """Read the trust anchors with coverage and expiry, and check the certificate of each client host; no login."""
         with self.connection.console.open(cluster.cluster_id, host) as console:
             anchors = console.anchors()
+            self.use(CertificateNotes).note_anchors(cluster.cluster_id, anchors)
             return MtlsState(
                 cluster_id=cluster.cluster_id,
                 host=console.host,
@@ -310,6 +312,7 @@ class MutualTls(AdminPlans):
                 if entry is None or not entry.client_certificate:
                     return NO_CERTIFICATE
                 pem = self.connection.clients.read(host, entry.client_certificate)
+                self.use(CertificateNotes).note_cli_certificate(cluster_id, host, entry.client_certificate, pem)
                 _certificates().check(pem, [anchor.certificate for anchor in anchors], self.clock.now() + LEAST_LIFE)
                 if not console.hsms():
                     return "not connected to any HSM"
@@ -360,11 +363,12 @@ class MutualTls(AdminPlans):
         yield from self.use(Admins).act(
             step, QuorumTopic.CLUSTER, lambda session, approval: session.deregister_anchor(reference, approval)
         )
+        with suppress(HsmctlError):  # the anchor is gone, even if the host no longer connects
+            self._noted_anchors(step)
         return {}
 
     def _deregistered(self, step: Step, _: StepResults) -> StepResults | None:
-        with self._open_console(step) as console:
-            references = [anchor.reference for anchor in console.anchors()]
+        references = [anchor.reference for anchor in self._noted_anchors(step)]
         if ReferenceInputs.of(step.inputs).reference in references:
             return None
         return {}
@@ -387,8 +391,14 @@ class MutualTls(AdminPlans):
 
     def _anchor(self, step: Step) -> Anchor | None:
         pem = self._certificate(step).strip()
+        return next((anchor for anchor in self._noted_anchors(step) if anchor.certificate.strip() == pem), None)
+
+    def _noted_anchors(self, step: Step) -> tuple[Anchor, ...]:
+        """Read the trust anchors of a step's cluster, and tell `status` about them."""
         with self._open_console(step) as console:
-            return next((anchor for anchor in console.anchors() if anchor.certificate.strip() == pem), None)
+            anchors = console.anchors()
+        self.use(CertificateNotes).note_anchors(AdminAccess.of(step.inputs).cluster_id, anchors)
+        return anchors
 
 
 def _certificates() -> ClientCertificates:

@@ -241,6 +241,7 @@ def _setup(replica: Replica, installation: _Installation, cluster: Cluster | Non
         replica=replica,
         private_configuration=private_configuration,
         checks_availability=entry.availability_check,
+        stores_certificates=entry.certificate_storage,
         hsms=cluster.member_count if cluster else None,
     )
 

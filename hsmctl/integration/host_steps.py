@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.findings import Finding
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.change.rules.plan import Step
 from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import read_certificates
 from hsmctl.integration.io.shell_host import ServiceHost
+from hsmctl.integration.records import note_certificates, records_on
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
 from hsmctl.integration.rules.file_parts import edits_since, file_changes
 from hsmctl.integration.rules.files import (
@@ -134,11 +136,16 @@ class ServiceHostStep:
             clock.sleep(0.5)
 
     def finish(self) -> None:
-        """Delete the copies, and note which keys are in use."""
+        """Delete the copies, and note which keys and certificates are in use."""
         self._discard(self.change.after)
         self.connection.journal.append(
             REMOVED if self.change.removes else APPLIED, journal_fields(self.change.integration)
         )
+        host_name = self.change.integration.host
+        cluster_ids = {integration.cluster_id for integration in (self.change.before, self.change.after) if integration}
+        for cluster_id in cluster_ids - {""}:
+            with suppress(HsmctlError):  # the change is complete, even if another record cannot be read
+                note_certificates(self.connection, cluster_id, host_name, records_on(self.host, host_name))
 
     def _check_host(self) -> None:
         """A resumed operation can meet another machine of the same name, or the work of another operator."""

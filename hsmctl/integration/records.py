@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import Command
@@ -10,7 +11,9 @@ from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each
 from hsmctl.base.settings.hints import ADD_CLIENT
-from hsmctl.connection import Service
+from hsmctl.base.settings.tokens import has_only_tokens
+from hsmctl.cluster.certificate_notes import CertificateNotes
+from hsmctl.connection import Connection, Service
 from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
 from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, parse_record
 
@@ -33,6 +36,7 @@ class IntegrationRecords(Service):
         clock = self.clock
         outcomes = dict(each(names, self._read, clock=clock))
         ordered = [(name, outcomes[name]) for name in names]
+        self._note_certificates({name: outcome.value for name, outcome in ordered if not isinstance(outcome, Failed)})
         return IntegrationListing(
             tuple(one for _, outcome in ordered if not isinstance(outcome, Failed) for one in outcome.value),
             {name: outcome.error for name, outcome in ordered if isinstance(outcome, Failed)},
@@ -51,6 +55,16 @@ class IntegrationRecords(Service):
         if not host and self._names()[1:]:
             raise UsageError("cannot choose a host", f"the context has {', '.join(self._names())}", "--host NAME")
         return host or self._names()[0]
+
+    def _note_certificates(self, by_host: Mapping[str, Sequence[Integration]]) -> None:
+        """Tell `status` which integrations each cluster has on these hosts, also if it has none."""
+        cluster_ids = {integration.cluster_id for installed in by_host.values() for integration in installed}
+        if not has_only_tokens(self.context):
+            with suppress(HsmctlError):  # the listing needs no access to AWS
+                cluster_ids.update(cluster.cluster_id for cluster in self.account.clusters())
+        for host, installed in by_host.items():
+            for cluster_id in cluster_ids - {""}:
+                note_certificates(self.connection, cluster_id, host, installed)
 
     def _names(self) -> tuple[str, ...]:
         """The hosts; those of a lab are all the same machine."""
@@ -72,3 +86,15 @@ def records_on(host: ServiceHost, name: str) -> tuple[Integration, ...]:
     files = host.files.read(host.files.find(FOLDER, f"*/{RECORD}"))
     found = {path: parse_record(file.content, f"{path} on {name}") for path, file in files.items()}
     return tuple(replace(one, host=name) for path, one in found.items() if one.path(RECORD) == path)
+
+
+def note_certificates(connection: Connection, cluster_id: str, host: str, installed: Sequence[Integration]) -> None:
+    """Tell `status` about the certificates of a cluster; `installed` are all integrations of the host."""
+    pems = [
+        (key.certificate, integration.name, str(integration.product))
+        for integration in installed
+        if integration.cluster_id == cluster_id
+        for key in integration.keys
+        if key.certificate
+    ]
+    connection.use(CertificateNotes).note_integrations(cluster_id, host, pems)

@@ -15,6 +15,7 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
 from hsmctl.base.secret import Prompt, PromptKind, Source, SourceKind
+from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
@@ -183,11 +184,12 @@ class ServiceKeys:
     def store_certificates(self, key: ServiceKey) -> None:
         """Store a key's chain: SunPKCS11 needs exactly one certificate with its id, and the issuers on the token."""
         own, *issuers = KeyFormats().certificates(key.certificate.encode())
-        with self._as_user.token_opener.opened(self.replicas, SECONDS) as (_, token):
+        with self._as_user.token_opener.opened(self.replicas, SECONDS) as (replica, token):
             for issuer in issuers:
                 digest = sha256(bytes(issuer.template["value"])).digest()[:8]
                 _replace_certificate(token, issuer, f"issuer-{digest.hex()}".encode(), digest)
             _replace_certificate(token, own, key.identity.label, key.identity.key_id)
+            self._as_user.use(CertificateNotes).note_stored(replica, token)
 
     def presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
         """Check that the keys are on every HSM. Of a cluster that is one token, only cloudhsm-cli knows that."""

@@ -10,6 +10,7 @@ from functools import cache, partial
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.pem import PemBlock
+from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.io.certificates import (
     certificate_facts,
@@ -259,6 +260,7 @@ class KeyCertificates(Service):
         def look(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
             private_fingerprints = cache(partial(_private_fingerprints, token))
             certificates = token.objects.find({"class": 1})
+            self.use(CertificateNotes).note_stored(replica, token, certificates)
             return replica.name, tuple(_read_certificate(token, key, private_fingerprints) for key in certificates)
 
         return self.connection.token_opener.look(replicas, seconds, look)

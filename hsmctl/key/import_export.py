@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, DeviceError, UsageError
+from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creation import creating
@@ -102,6 +103,8 @@ class KeyImportExport(Service):
                 else:
                     key = self._created(replica, token, imported, template)
             self.journal.append("key-imported", {"on": replica.name, "label": wanted.label, "id": wanted.key_id})
+            if certificates or imported.object_class is ObjectClass.CERTIFICATE:
+                self.use(CertificateNotes).note_stored(replica, token)
             return key, *certificates
 
         return self.connection.token_opener.change(replicas, seconds, work)
@@ -131,6 +134,7 @@ class KeyImportExport(Service):
             with creating(wanted.label), self._certificates_stored(replica, token, imported, wanted) as certificates:
                 stored = tuple(certificates)
             self.journal.append("key-imported", fields)
+            self.use(CertificateNotes).note_stored(replica, token)
             return stored
 
         return self.connection.token_opener.change(replicas, seconds, work)

@@ -11,6 +11,7 @@ from typing import TypeVar
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok
+from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.creation import creating, is_uncertain
@@ -25,7 +26,7 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login
 from hsmctl.token.replicas import NoLibrary
-from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, check_spec, text
+from hsmctl.token.rules.key import Identity, Key, KeySpec, Material, ObjectClass, check_spec, text
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
 from hsmctl.token.token_opener import no_hsm_error, time_share
@@ -82,19 +83,20 @@ class Keys(Service):
             Denied: A replica refused the login; the PIN is not tried on another.
             HsmctlError: No replica answered; this is the last one's error.
         """
+
+        def read(replica: Replica, token: Token) -> Listing:
+            inventory = token.inventory(skip_unreadable=skip_unreadable)
+            if any(key.identity.object_class is ObjectClass.CERTIFICATE for key in inventory.keys):
+                self.use(CertificateNotes).note_stored(replica, token, inventory.keys, is_whole=not inventory.gap)
+            return Listing(replica=replica, inventory=inventory)
+
         error: Exception = no_hsm_error()
         opener = self.connection.token_opener
         deadline = opener.deadline(replicas, seconds)
         for index, replica in enumerate(replicas):
             share = time_share(deadline, self.clock, len(replicas) - index - 1)
             try:
-                return opener.look(
-                    [replica],
-                    share,
-                    lambda opened_replica, token: Listing(
-                        replica=opened_replica, inventory=token.inventory(skip_unreadable=skip_unreadable)
-                    ),
-                )
+                return opener.look([replica], share, read)
             except (Conflict, DeviceError, Unreachable) as failed:
                 error = failed
                 if replica.absent:

@@ -6,7 +6,7 @@ It changes nothing and uses no key. A source that fails makes its rules unknown 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -63,7 +63,8 @@ from hsmctl.posture.rules.judge import (
 )
 from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
 from hsmctl.status.rules.drill_leftovers import is_being_tested
-from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.status.rules.problem import Problem, StatusTopic
+from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -182,6 +183,7 @@ class PostureChecks(Service):
                 account=account,
                 at=now,
                 status=Ok(one),
+                certificates=self._certificate_findings(one, needed),
                 **_facts_for_class(ClusterFacts, {**shared, **read[one.cluster.cluster_id]}),
             )
             for one in statuses
@@ -195,6 +197,14 @@ class PostureChecks(Service):
             **_facts_for_class(AccountFacts, shared),
         )
         return about_account, about_clusters
+
+    def _certificate_findings(self, status: ClusterStatus, needed: frozenset[str]) -> tuple[Problem, ...]:
+        """Judge the certificates again if the audit has read some that `status` could not know before."""
+        if status.facts and needed & {"policies", "clients", "keys"}:
+            memory = self.use(StatusChecks).stored(status.cluster.cluster_id)
+            if isinstance(memory, Ok):
+                status = cluster_status(replace(status.facts, memory=memory))
+        return tuple(finding for finding in status.findings if finding.topic is StatusTopic.CERTIFICATE)
 
     def _read(
         self, statuses: Sequence[ClusterStatus], needed: frozenset[str], until: float

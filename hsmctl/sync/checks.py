@@ -211,7 +211,7 @@ class SyncChecks(Service):
         memory = checks.recall(cluster)
         report = checks.read(cluster, levels, memory, host, deadline, may_prompt=may_prompt, absent_users=absent_users)
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
-        self._remember(cluster.cluster_id, memory, report.observation)
+        self._remember(cluster.cluster_id, memory, report.observation, *report.certificate_notes)
         report = checks.with_steps(cluster, report, memory)
         self._record(past_evidence(report, report.observation.at if report.observation else began), frozenset())
         return report
@@ -366,10 +366,10 @@ class SyncChecks(Service):
         check = replace(past_comparison(report, now), verdict=result.verdict, says=result.says, exit=result.exit_code)
         self._record(check, frozenset(row.identity for row in report.rows))
 
-    def _remember(self, cluster_id: str, memory: Memory, observation: Observation | None) -> None:
+    def _remember(self, cluster_id: str, memory: Memory, observation: Observation | None, *notes: Observation) -> None:
         """Store what was seen, for `status`, metrics and the guards."""
         if observation:
-            remember(self.connection.history, cluster_id, memory, [observation])
+            remember(self.connection.history, cluster_id, memory, [observation, *notes])
 
     def _record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
         """Add a check to `sync history`."""

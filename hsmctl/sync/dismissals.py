@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import brief, some
 from hsmctl.connection import Service
+from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import store
+from hsmctl.state.rules.certificate_list import ListedCertificate, list_certificates
+from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, certificate_readings
 from hsmctl.state.rules.observation import Finding, Method, Observation, Scope, Sighting, Topic
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.sync.holds import check_reason
 
 
 class Dismissals(Service):
-    """The journal records each dismissal. A later look that finds the problem reports it again."""
+    """The journal records each dismissal. A later look that finds the problem reports it again.
+
+    A certificate stays dismissed, because reading it again tells nothing new.
+    """
 
     def dismiss(self, cluster: Cluster, name: str, reason: str) -> tuple[str, ...]:
         """Dismiss the open problems with this name or key reference, and return what they said.
@@ -32,11 +40,21 @@ class Dismissals(Service):
         memory = recall(self.connection.history, cluster_id, now)
         findings = [problem.finding for problem in open_problems(memory.observations, cluster, now)]
         dismissed = [finding for finding in findings if name in _names(finding)]
-        if not dismissed:
-            open_names = some(sorted({brief(_names(finding)[0]) for finding in findings})) or "none"
-            what = f"{cluster_id} has no stored problem named {brief(name)}"
-            raise Conflict(what, f"stored problems: {open_names}", Command("status", cluster=cluster_id))
         sentences = tuple(dict.fromkeys(finding.says for finding in dismissed))
+        readings = certificate_readings(memory.observations)
+        certificates = self._dismissible(readings.values(), name, by_label=not dismissed)
+        sentences += tuple(f"{listed.title}, valid until {listed.expires:%Y-%m-%d}" for listed in certificates)
+        if not sentences:
+            due = (
+                certificate for certificate in list_certificates(readings.values(), now) if certificate.needs_renewal
+            )
+            open_names = {brief(_names(finding)[0]) for finding in findings}
+            open_names.update(
+                brief(certificate.name) for certificate in due if certificate.kind is CertificateKind.STORED
+            )
+            what = f"{cluster_id} has no stored problem named {brief(name)}"
+            why = f"stored problems: {some(sorted(open_names)) or 'none'}"
+            raise Conflict(what, why, Command("status", cluster=cluster_id))
         record = {"cluster": cluster_id, "reason": reason, "problems": sentences, "break_glass": break_glass}
         self.journal.append("problem-dismissed", {**record, "what": f"dismissed {name}: {reason}"})
         observation = Observation(
@@ -45,8 +63,29 @@ class Dismissals(Service):
             scope=Scope(method=Method.OPERATOR),
             sightings={finding.problem_id: Sighting.DISMISSED for finding in dismissed},
         )
-        store(self.connection.history, cluster_id, [observation])
+        digests = {certificate.sha256 for certificate in certificates}
+        sources = {(certificate.kind, certificate.host) for certificate in certificates}
+        notes = [readings[source].with_dismissed(digests).as_observation() for source in sources]
+        store(self.connection.history, cluster_id, [*notes, observation])
         return sentences
+
+    def _dismissible(
+        self, readings: Iterable[CertificateReading], name: str, *, by_label: bool
+    ) -> list[ListedCertificate]:
+        """Return the certificates that a name means: a stored one that is due, or those of a host that is gone.
+
+        `by_label` is false if a key's problem has this name; the certificate then answers only to its fingerprint.
+        """
+        present_hosts = {LOCAL, *(entry.name for entry in self.context.clients)}
+        named = []
+        for certificate in list_certificates(readings, self.clock.now()):
+            if certificate.kind is CertificateKind.STORED:
+                has_name = name == certificate.short_fingerprint or (by_label and name == certificate.name)
+                if has_name and certificate.needs_renewal:
+                    named.append(certificate)
+            elif certificate.is_in_use and certificate.host and name == certificate.host and name not in present_hosts:
+                named.append(certificate)
+        return named
 
 
 def _names(finding: Finding) -> list[str]:

@@ -26,6 +26,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import counted, instant
 from hsmctl.cluster.rules.takeover import risk_of
+from hsmctl.status.rules.certificate_findings import unread_kinds
 from hsmctl.status.rules.client_findings import failed_probes
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty
@@ -38,7 +39,6 @@ _AREAS = (
     ("Users", "user", StatusTopic.USERS),
     ("Network", "net", StatusTopic.REACH),
     ("Backups", "backups", StatusTopic.BACKUP),
-    ("Certificates", "", StatusTopic.CERTIFICATE),
 )
 
 
@@ -140,6 +140,8 @@ def _problem_phrase(problem: Problem) -> str:
         return problem.brief
     if problem.cause in _NAMES:
         return _NAMES[problem.cause]
+    if problem.topic is StatusTopic.CERTIFICATE and problem.cause is Cause.EXPIRY:
+        return f"certificate {problem.brief}"
     screen = screen_of(problem)
     subject = _SUBJECTS.get(screen, "")
     is_critical = problem.severity is StatusSeverity.CRITICAL
@@ -160,6 +162,16 @@ def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | Non
     yield _keys_mark(cluster, fleet), "Key sync"
     for name, screen, topic in _AREAS:
         yield _area_mark(cluster, fleet, screen, topic), name
+    yield _certificates_area(cluster, fleet)
+
+
+def _certificates_area(cluster: Cluster, fleet: FleetState) -> tuple[Mark | None, str]:
+    """Return the sign of the certificates, with a name that limits a pass to those that were read."""
+    mark = _area_mark(cluster, fleet, "", StatusTopic.CERTIFICATE)
+    status = fleet.statuses.get(cluster.cluster_id)
+    if mark and mark.tone is Tone.GOOD and status and status.facts and unread_kinds(status.facts):
+        return mark, "Known certs"
+    return mark, "Certificates"
 
 
 def _hsm_count(cluster: Cluster, mark: Mark | None) -> str:

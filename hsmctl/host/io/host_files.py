@@ -146,6 +146,7 @@ def _cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
         ports=tuple(dict.fromkeys(printable(str(server["port"])) for server in servers if "port" in server)),
         ca_file=str(raw.get("hsm_ca_file", "")),
         availability_check=not options.get("disable_key_availability_check", False),
+        certificate_storage=bool(options.get("enable_certificate_storage")),
         client_certificate=str(raw.get("client_cert_hsm_tls_path", "")),
         client_key=str(raw.get("client_key_hsm_tls_path", "")),
     )

@@ -55,6 +55,7 @@ TUNNEL = "tunnel"
 """The finding about a component that connects through a forwarded port."""
 AVAILABILITY = "availability check"
 CERTIFICATE = "client certificate"
+CERTIFICATE_EXPIRY = "certificate expiry"
 MOST_SKEW = timedelta(seconds=60)
 
 
@@ -77,6 +78,7 @@ class ConfiguredCluster:
     """The ports of those addresses, as they are written, each once."""
     ca_file: str = ""
     availability_check: bool = True
+    certificate_storage: bool = False
     client_certificate: str = ""
     client_key: str = ""
 

@@ -23,7 +23,7 @@ from hsmctl.host.rules.user import Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, PostureOutcome, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.state.rules.observation import RECENT, UNATTRIBUTED_KEYS
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -170,6 +170,9 @@ def fips(cluster: Cluster, _: ClusterFacts) -> Iterator[Observation]:
 def certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[Observation]:
     """Check the certificates (CR-01), also for a weak signature, which clients accept and `status` ignores."""
     quiet = not_applicable("the cluster has no certificates yet")
+    if facts.certificates is not None:
+        renewals = (replace(finding, remedy=Remedy(fix=finding.next_step)) for finding in facts.certificates)
+        status = replace(status, findings=tuple(renewals))
     yield from from_status(StatusTopic.CERTIFICATE, quiet=quiet)(status, facts)
     if isinstance(facts.weak_hash, Failed):
         yield unknown(str(facts.weak_hash.error), fix=facts.weak_hash.error.hint)

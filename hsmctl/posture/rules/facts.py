@@ -20,6 +20,7 @@ from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.posture.rules.account import SubnetSettings
 from hsmctl.posture.rules.identity import IamUser, Principal, RootUser
 from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, MetricAlarm, Trail
+from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
@@ -85,6 +86,8 @@ class ClusterFacts:
     account: str
     at: datetime
     status: Outcome[ClusterStatus]
+    certificates: Sequence[Problem] | None = None
+    """The findings about certificates after the other facts were read; None for those of `status`."""
     policies: Outcome[CoverageReport] = _NOT_ASKED
     """Users, quorum values and trust anchors; also the keys, if AV-03 is checked."""
     network: Outcome[NetworkAccess] = _NOT_ASKED

@@ -17,10 +17,11 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
+from hsmctl.state.rules.certificates import has_certificates
 from hsmctl.state.rules.observation import RECENT, Finding, Memory, Method, Observation, Sighting, Topic
 
 _KEPT = timedelta(days=30)
-"""How long the newest look of a scope is kept if it listed no keys and no problem needs it."""
+"""How long the newest look of a scope is kept if it has no keys or certificates, and no problem needs it."""
 
 
 class Standing(StrEnum):
@@ -147,7 +148,8 @@ def compact(memory: Memory) -> Memory:
             for finding in look.findings
             if finding.problem_id in problem_ids or found_at.get(finding.problem_id, look.position) < look.position
         )
-        if newest[_kind(look)] is look and (problem_ids or look.key_count or now - look.at <= _KEPT):
+        is_lasting = problem_ids or look.key_count or has_certificates(look)
+        if newest[_kind(look)] is look and (is_lasting or now - look.at <= _KEPT):
             kept.append(replace(look, findings=findings))
         elif problem_ids:
             kept.append(replace(look, findings=findings, details={}))

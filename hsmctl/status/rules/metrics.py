@@ -13,6 +13,7 @@ from operator import attrgetter
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import printable
 from hsmctl.net.rules.links import Link, LinkState
+from hsmctl.status.rules.certificate_findings import known_certificates, unread_kinds
 from hsmctl.status.rules.key_check import keys_listed_at
 from hsmctl.status.rules.problem import Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
@@ -105,6 +106,16 @@ def families(collected: MetricsCollection, now: datetime) -> tuple[MetricFamily,
         ),
         _family(
             "hsmctl_count_only", "A cluster whose keys are meant to be only counted; always 1.", _only_counted(regions)
+        ),
+        _family(
+            "hsmctl_certificate_end_time_seconds",
+            "When each certificate in use expires, in Unix time.",
+            _certificate_ends(regions),
+        ),
+        _family(
+            "hsmctl_certificates_unread",
+            "A kind of certificates that was never read; always 1.",
+            _unread_certificates(regions),
         ),
         *_link_families(regions),
     ]
@@ -203,6 +214,22 @@ def _not_asked(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
     for labels, status in _clusters(regions):
         for subject in status.not_asked:
             yield {**labels, "subject": subject}, 1
+
+
+def _certificate_ends(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _clusters(regions):
+        for certificate in known_certificates(status.facts) if status.facts else ():
+            if certificate.is_in_use:
+                yield (
+                    {**labels, "kind": str(certificate.kind), "about": certificate.about},
+                    certificate.expires.timestamp(),
+                )
+
+
+def _unread_certificates(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _clusters(regions):
+        for kind in unread_kinds(status.facts) if status.facts else ():
+            yield {**labels, "kind": str(kind)}, 1
 
 
 def _hsms(regions: Iterable[RegionMetrics]) -> Iterator[Series]:

@@ -33,6 +33,8 @@ def dismiss(session: Session, name: str, cluster: str | None, reason: str, break
 
     NAME is a key's label or reference, a user, a client host, or "check" for an incomplete check. The problem no longer
     shows in `status` or blocks the removal of an HSM, until a check finds it again.
+
+    A stored certificate that expires is named by its label, or by the fingerprint in `status`. It stays dismissed.
     """
     session.connection.break_glass = break_glass
     target = session.connection.account.only(cluster)

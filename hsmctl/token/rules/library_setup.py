@@ -26,6 +26,7 @@ class LibrarySetup:
     private_configuration: str = ""
     """The library's configuration without the other clusters; empty if it has no others."""
     checks_availability: bool = False
+    stores_certificates: bool = True
     hsms: int | None = None
     """The cluster's ACTIVE and DEGRADED HSMs; None if AWS was not asked or did not answer."""
 

@@ -21,11 +21,18 @@ from hsmctl.aws.cluster import BackupState, Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted, shortened
+from hsmctl.state.rules.certificate_list import CertificateStanding
+from hsmctl.status.rules.certificate_findings import known_certificates, unread_kinds
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.hsm_usage import HsmUsage, key_usage, session_peaks
 from hsmctl.status.rules.problem import StatusTopic
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus
 
+_CERTIFICATE_MARKS = {
+    CertificateStanding.VALID: Mark.REPORTED,
+    CertificateStanding.EXPIRING: Mark.ATTENTION,
+    CertificateStanding.EXPIRED: Mark.BAD,
+}
 _PANEL = 56
 """Least width of a panel."""
 _LEAST = 3
@@ -177,14 +184,14 @@ class FleetPanels:
 
     def _certificates(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         yield from _unknown(status, facts.expiries)
-        marks = {problem.about: problem.mark for problem in status.problems if problem.topic is StatusTopic.CERTIFICATE}
-        if not isinstance(facts.expiries, Ok):
-            return
-        for expiry in facts.expiries.value:
-            days = (expiry.expires - self.now).days
-            time_left = "expired" if days < 0 else f"in {days:,} d"
-            says = f"{expiry.expires:%Y-%m-%d} {time_left:>11}  {expiry.what}"
-            yield PanelRow(marks.get(expiry.what, Mark.REPORTED), status.cluster, says, urgency=-days)
+        for certificate in known_certificates(facts):
+            if certificate.is_in_use:
+                days = (certificate.expires - self.now).days
+                time_left = "expired" if days < 0 else f"in {days:,} d"
+                says = f"{certificate.expires:%Y-%m-%d} {time_left:>11}  {certificate.about}"
+                yield PanelRow(_CERTIFICATE_MARKS[certificate.standing], status.cluster, says, urgency=-days)
+        if kinds := unread_kinds(facts):
+            yield PanelRow(Mark.UNPROVEN, status.cluster, f"never read: {', '.join(kinds)}")
 
     def _operations(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
         for run in self.fleet.runs:

@@ -26,6 +26,8 @@ from hsmctl.token.rules.replica import Inventory, Replica
 class FakeToken:
     """Implements Token with the keys of a FakeTokens."""
 
+    stores_certificates = True
+
     def __init__(self, tokens: FakeTokens, name: str, user: str) -> None:
         self._tokens, self._name, self._user = tokens, name, user
         self.objects = FakeObjects(tokens.held[name], self._reached)

@@ -319,6 +319,8 @@ class ClusterEvidence:
     connected: int | None = None
     users: tuple[HsmUser, ...] | None = None
     anchors: tuple[Anchor, ...] | None = None
+    client_certificate: tuple[str, str] | None = None
+    """The path and the PEM of the certificate that cloudhsm-cli presents on the host."""
     values: QuorumValues | None = None
     tokens: Sequence[QuorumToken] = ()
     as_user: str = ""

@@ -74,6 +74,8 @@ class CoverageReport:
     key_trend: GapTrend = field(default_factory=GapTrend)
     observation: Observation | None = None
     """What is stored of it; None if it only counted."""
+    certificate_notes: tuple[Observation, ...] = ()
+    """What is stored with it about trust anchors and the host's client certificate."""
     parking: Parking | None = None
 
     @property

@@ -1,0 +1,54 @@
+"""Reads of a certificate what hsmctl remembers."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from hashlib import sha256
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from hsmctl.state.rules.certificates import SeenCertificate
+
+_DAMAGED = (KeyError, TypeError, ValueError, x509.InvalidVersion)
+
+
+def seen_in_pem(text: str, name: str, part: str = "") -> SeenCertificate | None:
+    """Return the certificate of a file that expires first, because that ends its chain; None if there is none."""
+    try:
+        chain = x509.load_pem_x509_certificates(text.encode())
+        return _seen(min(chain, key=lambda member: member.not_valid_after_utc), name, part)
+    except _DAMAGED:
+        return None
+
+
+def seen_in_der(der: bytes, name: str, part: str = "") -> SeenCertificate | None:
+    """Return a certificate; None if it is damaged."""
+    try:
+        return _seen(x509.load_der_x509_certificate(der), name, part)
+    except _DAMAGED:
+        return None
+
+
+def _seen(certificate: x509.Certificate, name: str, part: str) -> SeenCertificate:
+    digest = sha256(certificate.public_bytes(Encoding.DER)).hexdigest()
+    key_digest = digest  # a key that cannot be read equals no other
+    with suppress(UnsupportedAlgorithm, ValueError):
+        public_key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+        key_digest = sha256(public_key).hexdigest()
+    is_authority = False
+    with suppress(ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        is_authority = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    return SeenCertificate(
+        name=name,
+        part=part,
+        subject=certificate.subject.rfc4514_string(),
+        issuer=certificate.issuer.rfc4514_string(),
+        not_before=certificate.not_valid_before_utc,
+        not_after=certificate.not_valid_after_utc,
+        sha256=digest,
+        key_algorithm=certificate.public_key_algorithm_oid.dotted_string,
+        key_sha256=key_digest,
+        is_authority=is_authority,
+    )

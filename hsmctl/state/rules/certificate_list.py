@@ -1,0 +1,180 @@
+"""The one list of a cluster's certificates: when each expires, what depends on it, and whether that needs an alarm."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from enum import StrEnum
+
+from hsmctl.base.text_format import printable
+from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, SeenCertificate
+
+EXPIRES_SOON = timedelta(days=30)
+_FINGERPRINT_DIGITS = 12
+"""Digits of a certificate's SHA-256 that name it in a command."""
+
+
+class CertificateStanding(StrEnum):
+    """Whether a certificate needs attention."""
+
+    VALID = "valid"
+    EXPIRING = "expiring"
+    EXPIRED = "expired"
+    SUPERSEDED = "superseded"
+    """A newer stored certificate has taken its place."""
+    DISMISSED = "dismissed"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ListedCertificate:
+    """One entry of the list."""
+
+    kind: CertificateKind
+    name: str
+    """As in `SeenCertificate`; for the cluster's own, what it certifies, such as `hsm`."""
+    host: str = ""
+    subject: str = ""
+    sha256: str = ""
+    expires: datetime
+    standing: CertificateStanding
+    needed_by: str
+    """What fails when it expires."""
+    read_at: datetime | None = None
+    """None for the cluster's own, which are always read anew."""
+
+    @property
+    def about(self) -> str:
+        """Return its short name in metrics and alerts, which stays the same after a renewal."""
+        match self.kind:
+            case CertificateKind.CLUSTER:
+                return self.name
+            case CertificateKind.CLIENT:
+                return f"client {self.host}"
+            case CertificateKind.INTEGRATION:
+                return f"integration {self.name} on {self.host}"
+            case _:
+                return f"{self.kind} {self.name}"
+
+    @property
+    def title(self) -> str:
+        """Return its name in a sentence."""
+        match self.kind:
+            case CertificateKind.CLUSTER:
+                return f"the {self.name} certificate"
+            case CertificateKind.ANCHOR:
+                return f"the trust anchor {self.name} ({self.subject})"
+            case CertificateKind.CLIENT:
+                return f"the client certificate of {self.host} ({self.subject})"
+            case CertificateKind.STORED:
+                return f"the stored certificate {self.name} ({self.subject})"
+            case CertificateKind.INTEGRATION:
+                return f"the certificate of the integration {self.name} on {self.host} ({self.subject})"
+
+    @property
+    def short_fingerprint(self) -> str:
+        """Return the name that tells it from a key or another certificate with its label."""
+        return f"sha256:{self.sha256[:_FINGERPRINT_DIGITS]}"
+
+    @property
+    def is_in_use(self) -> bool:
+        """Return whether its expiry matters."""
+        return self.standing not in (CertificateStanding.SUPERSEDED, CertificateStanding.DISMISSED)
+
+    @property
+    def needs_renewal(self) -> bool:
+        """Return whether it raises an alarm."""
+        return self.standing in (CertificateStanding.EXPIRING, CertificateStanding.EXPIRED)
+
+
+def standing_at(now: datetime, expires: datetime, notice: timedelta = EXPIRES_SOON) -> CertificateStanding:
+    """Return the standing of a certificate in use; `notice` is how long before its end it is reported."""
+    if expires <= now:
+        return CertificateStanding.EXPIRED
+    if expires - now <= notice:
+        return CertificateStanding.EXPIRING
+    return CertificateStanding.VALID
+
+
+def renewal_notice(not_before: datetime, not_after: datetime) -> timedelta:
+    """Return how long before its end a server's certificate is due: short ones are renewed after two thirds."""
+    return min(EXPIRES_SOON, (not_after - not_before) / 3)
+
+
+def list_certificates(readings: Iterable[CertificateReading], now: datetime) -> Iterator[ListedCertificate]:
+    """Yield each certificate of these readings once. A stored one that an integration uses is that integration's."""
+    readings = list(readings)
+    integrations = (reading for reading in readings if reading.kind is CertificateKind.INTEGRATION)
+    served = {certificate.sha256 for reading in integrations for certificate in reading.certificates}
+    for reading in readings:
+        copies_by_name: dict[tuple[str, str], list[SeenCertificate]] = {}
+        for certificate in reading.certificates:
+            if reading.kind is not CertificateKind.STORED or certificate.sha256 not in served:
+                name = certificate.name if reading.kind is CertificateKind.INTEGRATION else ""
+                copies_by_name.setdefault((name, certificate.sha256), []).append(certificate)
+        for copies in copies_by_name.values():
+            yield _listed(reading, copies, now)
+
+
+def _listed(reading: CertificateReading, copies: Sequence[SeenCertificate], now: datetime) -> ListedCertificate:
+    certificate = copies[0]
+    parts = tuple(dict.fromkeys(copy.part for copy in copies))
+    return ListedCertificate(
+        kind=reading.kind,
+        name=printable(certificate.name),
+        host=reading.host,
+        subject=printable(certificate.subject),
+        sha256=certificate.sha256,
+        expires=certificate.not_after,
+        standing=_standing(reading, certificate, now),
+        needed_by=printable(_needed_by(reading, certificate, parts)),
+        read_at=reading.at,
+    )
+
+
+def _standing(reading: CertificateReading, certificate: SeenCertificate, now: datetime) -> CertificateStanding:
+    if certificate.is_dismissed:
+        return CertificateStanding.DISMISSED
+    if reading.kind is CertificateKind.STORED and _is_superseded(certificate, reading.certificates, now):
+        return CertificateStanding.SUPERSEDED
+    if reading.kind is CertificateKind.INTEGRATION:
+        return standing_at(now, certificate.not_after, renewal_notice(certificate.not_before, certificate.not_after))
+    return standing_at(now, certificate.not_after)
+
+
+def _is_superseded(certificate: SeenCertificate, stored: Sequence[SeenCertificate], now: datetime) -> bool:
+    """Return whether it has a successor, or is an issuer that was stored only for certificates that have one."""
+    if any(_succeeds(other, certificate, now) for other in stored):
+        return True
+    others = [other for other in stored if other.sha256 != certificate.sha256]
+    issued = _issued_by(certificate, others)
+    if certificate.has_key_id or not issued:
+        return False
+    return all(other.is_dismissed or _is_superseded(other, others, now) for other in issued)
+
+
+def _succeeds(new: SeenCertificate, old: SeenCertificate, now: datetime) -> bool:
+    if new.not_after <= old.not_after or new.not_before > now:
+        return False
+    if new.key_sha256 == old.key_sha256:
+        return True
+    # A new key replaces neither one of another type, which a server offers beside it, nor a CA's, which has signed.
+    is_alike = (new.subject, new.key_algorithm) == (old.subject, old.key_algorithm)
+    return is_alike and bool(old.subject) and not old.is_authority and new.not_before >= old.not_before
+
+
+def _issued_by(issuer: SeenCertificate, stored: Iterable[SeenCertificate]) -> list[SeenCertificate]:
+    if not issuer.is_authority:
+        return []
+    return [other for other in stored if other.issuer == issuer.subject and other.subject != issuer.subject]
+
+
+def _needed_by(reading: CertificateReading, certificate: SeenCertificate, parts: Sequence[str]) -> str:
+    match reading.kind:
+        case CertificateKind.ANCHOR:
+            return "the clients whose certificates it issued"
+        case CertificateKind.CLIENT | CertificateKind.INTEGRATION:
+            return f"{', '.join(parts)} on {reading.host}"
+        case _:
+            issued = dict.fromkeys(other.name for other in _issued_by(certificate, reading.certificates))
+            return f"the chain of {', '.join(issued)}" if issued else "the programs that use its key"

@@ -1,0 +1,162 @@
+"""Judges the list of a cluster's certificates, and says which kinds were never read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+
+from hsmctl.base.command import Blank, Command
+from hsmctl.base.evidence import Ok, value_or
+from hsmctl.base.fix import Fix
+from hsmctl.base.text_format import counted
+from hsmctl.cluster.rules.safety_checks import has_keys
+from hsmctl.host.rules.probe import LOCAL
+from hsmctl.state.rules.certificate_list import CertificateStanding, ListedCertificate, list_certificates, standing_at
+from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, certificate_readings
+from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
+
+READING_COMMANDS = {
+    CertificateKind.ANCHOR: "mtls status",
+    CertificateKind.CLIENT: "client check",
+    CertificateKind.STORED: "key cert list",
+    CertificateKind.INTEGRATION: "integration list",
+}
+"""The command that reads all certificates of a kind."""
+_KIND_NAMES = {
+    CertificateKind.ANCHOR: "trust anchors",
+    CertificateKind.CLIENT: "client certificates",
+    CertificateKind.STORED: "stored certificates",
+    CertificateKind.INTEGRATION: "certificates of integrations",
+}
+_FIRST_TYPE = "hsm1.medium"
+"""It has neither mutual TLS nor certificate storage."""
+
+
+def known_certificates(facts: Facts) -> tuple[ListedCertificate, ...]:
+    """Return the cluster's own certificates and those that earlier commands have read, the first to expire first."""
+    own = [
+        ListedCertificate(
+            kind=CertificateKind.CLUSTER,
+            name=expiry.what,
+            expires=expiry.expires,
+            standing=standing_at(facts.at, expiry.expires),
+            needed_by="every client",
+        )
+        for expiry in value_or(facts.expiries, ())
+    ]
+    of_other_clusters = facts.context_clients - facts.clients
+    readings = (reading for reading in _readings(facts).values() if reading.host not in of_other_clusters)
+    return tuple(sorted((*own, *list_certificates(readings, facts.at)), key=lambda listed: listed.expires))
+
+
+def unread_kinds(facts: Facts) -> tuple[CertificateKind, ...]:
+    """Return the kinds of certificates that the cluster can have, and that no command has read completely."""
+    if not has_keys(facts.cluster):
+        return ()
+    readings = _readings(facts)
+    complete = {source for source, reading in readings.items() if reading.is_complete}
+    kinds = []
+    if facts.cluster.hsm_type != _FIRST_TYPE:
+        anchors = readings.get((CertificateKind.ANCHOR, ""))
+        if (CertificateKind.ANCHOR, "") not in complete:
+            kinds.append(CertificateKind.ANCHOR)
+        may_use_mtls = anchors is None or bool(anchors.certificates)
+        if may_use_mtls and any((CertificateKind.CLIENT, host) not in complete for host in facts.client_hosts):
+            kinds.append(CertificateKind.CLIENT)
+        if (CertificateKind.STORED, "") not in complete:
+            kinds.append(CertificateKind.STORED)
+    if facts.client_hosts and not any(kind is CertificateKind.INTEGRATION for kind, _ in complete):
+        kinds.append(CertificateKind.INTEGRATION)
+    return tuple(kinds)
+
+
+def kinds_text(kinds: Iterable[CertificateKind]) -> str:
+    """Return kinds of certificates as a list in a sentence."""
+    *first_names, last_name = (_KIND_NAMES[kind] for kind in kinds)
+    if first_names:
+        return f"{', '.join(first_names)} and {last_name}"
+    return last_name
+
+
+def of_certificates(facts: Facts) -> Iterator[Problem]:
+    """Report the certificates that have expired or expire soon; if there is none, the next expiry."""
+    in_use = [certificate for certificate in known_certificates(facts) if certificate.is_in_use]
+    expiring = [certificate for certificate in in_use if certificate.needs_renewal]
+    for certificate in expiring:
+        yield _of_expiring(certificate, facts)
+    if in_use and not expiring and isinstance(facts.expiries, Ok):
+        first = in_use[0]
+        day = f"{first.expires:%Y-%m-%d}"
+        says = f"{counted(len(in_use), 'valid certificate')}; next expiry: {first.title.removeprefix('the ')}, on {day}"
+        if kinds := unread_kinds(facts):
+            says += f"; never read: {kinds_text(kinds)}"
+        yield Problem(
+            topic=StatusTopic.CERTIFICATE,
+            severity=StatusSeverity.OK,
+            brief=day,
+            says=says,
+            measurement=_measurement(first, facts.at),
+        )
+
+
+def _readings(facts: Facts) -> dict[tuple[CertificateKind, str], CertificateReading]:
+    """Return the stored readings, and those of this run's client host, which may have come later."""
+    read_now = facts.coverage.value.certificate_notes if isinstance(facts.coverage, Ok) else ()
+    return certificate_readings((*facts.observations, *read_now))
+
+
+def _of_expiring(certificate: ListedCertificate, facts: Facts) -> Problem:
+    day = f"{certificate.expires:%Y-%m-%d}"
+    if certificate.standing is CertificateStanding.EXPIRED:
+        severity = StatusSeverity.CRITICAL
+        brief = "expired"
+        says = f"{certificate.title} expired on {day}"
+    else:
+        severity = StatusSeverity.WARNING
+        brief = f"expires in {(certificate.expires - facts.at).days} d"
+        says = f"{certificate.title} expires on {day}"
+    return Problem(
+        topic=StatusTopic.CERTIFICATE,
+        severity=severity,
+        cause=Cause.EXPIRY,
+        brief=brief,
+        says=says,
+        about=certificate.about,
+        discriminator=certificate.sha256 or None,
+        as_of=certificate.read_at,
+        measurement=_measurement(certificate, facts.at),
+        remedy=Remedy(suggestion=_renewal(certificate, facts)),
+    )
+
+
+def _measurement(certificate: ListedCertificate, now: datetime) -> Measurement:
+    return Measurement(value=(certificate.expires - now).total_seconds(), timestamp=certificate.expires)
+
+
+def _renewal(certificate: ListedCertificate, facts: Facts) -> Fix:
+    cluster_id = facts.cluster.cluster_id
+    host = certificate.host
+    if host and host not in {*facts.clients, LOCAL}:
+        dismiss = Command("sync dismiss", host, cluster=cluster_id, options={"--reason": "retired"})
+        return Fix(
+            says=f"this context has no client {host}; if that host is gone for good, dismiss it", command=dismiss
+        )
+    match certificate.kind:
+        case CertificateKind.CLUSTER:
+            return Fix(says="ask AWS Support about a new certificate, and test whether clients still connect")
+        case CertificateKind.ANCHOR:
+            deregister = Command("mtls deregister", certificate.name, cluster=cluster_id)
+            return Fix(says="give the clients certificates of a new trust anchor, then remove this", command=deregister)
+        case CertificateKind.CLIENT:
+            options = {"--client-cert": Blank("PATH"), "--client-key": Blank("PATH")}
+            configure = Command("client configure", host, cluster=cluster_id, options=options)
+            return Fix(says=f"put a new certificate on {host}, and configure it", command=configure)
+        case CertificateKind.STORED:
+            options = {"--reason": Blank("TEXT")}
+            dismiss = Command("sync dismiss", certificate.short_fingerprint, cluster=cluster_id, options=options)
+            return Fix(says="renew it (hsmctl help key-tasks), or dismiss it if nothing uses it", command=dismiss)
+        case CertificateKind.INTEGRATION:
+            options = {"--host": host, "--cert": Blank("FILE")}
+            apply = Command("integration apply", certificate.name, cluster=None, options=options)
+            return Fix(says="install a new certificate, or let a CA key issue it with --ca-key", command=apply)

@@ -1,0 +1,107 @@
+"""Which of the known certificates raise an alarm, and that the list lasts."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.world import NOW
+
+from hsmctl.state.rules.certificate_list import list_certificates
+from hsmctl.state.rules.certificates import (
+    CertificateKind,
+    CertificateReading,
+    SeenCertificate,
+    certificate_readings,
+    merged_certificates,
+)
+from hsmctl.state.rules.memory_file import pack_memory, unpack_memory
+from hsmctl.state.rules.observation import Memory, Observation, Scope
+from hsmctl.state.rules.open_problems import compact
+
+
+def in_days(days):
+    return NOW + timedelta(days=days)
+
+
+OLD = SeenCertificate(
+    name="old",
+    part="app",
+    subject="CN=www",
+    issuer="CN=CA",
+    not_before=in_days(-80),
+    not_after=in_days(10),
+    sha256="01",
+    key_algorithm="ec",
+    key_sha256="first key",
+    is_authority=False,
+    has_key_id=True,
+)
+RENEWED = replace(OLD, name="renewed", sha256="02", not_before=in_days(-1), not_after=in_days(90))
+REKEYED = replace(RENEWED, key_sha256="second key")
+ISSUER = replace(OLD, name="ca", sha256="03", subject="CN=CA", key_sha256="ca", is_authority=True, has_key_id=False)
+BY_ANOTHER_CA = replace(RENEWED, issuer="CN=Next")
+
+
+def reading(*certificates, kind=CertificateKind.STORED):
+    return CertificateReading(kind=kind, at=NOW, certificates=certificates)
+
+
+def due_names(*readings):
+    return [listed.name for listed in list_certificates(readings, NOW) if listed.needs_renewal]
+
+
+@pytest.mark.parametrize(
+    ("stored", "due"),
+    [
+        pytest.param([OLD], ["old"], id="alone"),
+        pytest.param([replace(OLD, not_after=in_days(31))], [], id="more than 30 days"),
+        pytest.param([replace(OLD, is_dismissed=True)], [], id="dismissed"),
+        pytest.param([OLD, replace(OLD, part="other user")], ["old"], id="listed by two users"),
+        pytest.param([OLD, RENEWED], [], id="renewed"),
+        pytest.param([OLD, replace(RENEWED, subject="CN=www,O=New")], [], id="renewed with another name"),
+        pytest.param([OLD, replace(RENEWED, not_before=in_days(1))], ["old"], id="the renewal has not begun"),
+        pytest.param([OLD, replace(RENEWED, not_after=in_days(20))], ["renewed"], id="the renewal is due too"),
+        pytest.param([OLD, REKEYED], [], id="new key"),
+        pytest.param([OLD, replace(REKEYED, subject="CN=shop")], ["old"], id="another site"),
+        pytest.param([OLD, replace(REKEYED, key_algorithm="rsa")], ["old"], id="RSA beside EC"),
+        pytest.param([OLD, replace(REKEYED, not_before=in_days(-99))], ["old"], id="an older key"),
+        pytest.param([replace(OLD, subject=""), replace(REKEYED, subject="")], ["old"], id="no subjects"),
+        pytest.param([replace(OLD, is_authority=True), REKEYED], ["old"], id="a CA with a new key"),
+        pytest.param([ISSUER], ["ca"], id="an issuer alone"),
+        pytest.param([ISSUER, RENEWED], ["ca"], id="an issuer that is needed"),
+        pytest.param([ISSUER, OLD, BY_ANOTHER_CA], [], id="the issuer of the old certificate"),
+        pytest.param([ISSUER, replace(OLD, is_dismissed=True)], [], id="the issuer of a dismissed certificate"),
+        pytest.param([replace(ISSUER, has_key_id=True), OLD, BY_ANOTHER_CA], ["ca"], id="a CA of the cluster"),
+    ],
+)
+def test_which_stored_certificates_are_due(stored, due):
+    assert due_names(reading(*stored)) == due
+
+
+def test_a_client_certificate_has_no_successor_in_another_component():
+    assert due_names(reading(OLD, RENEWED, kind=CertificateKind.CLIENT)) == ["old"]
+
+
+@pytest.mark.parametrize(("days_left", "due"), [(3, []), (1, ["old"])])
+def test_a_short_certificate_of_an_integration_is_due_after_two_thirds(days_left, due):
+    short = replace(OLD, not_before=in_days(days_left - 6), not_after=in_days(days_left))
+    assert due_names(reading(short, kind=CertificateKind.INTEGRATION), reading(short)) == due
+
+
+def test_a_reading_keeps_the_parts_that_it_did_not_see():
+    of_other_user = replace(RENEWED, part="other")
+    assert merged_certificates(reading(OLD, of_other_user), [], {"app"}) == (of_other_user,)
+
+
+def test_a_reading_is_stored_and_outlives_other_observations():
+    much_later = Observation(at=in_days(400), position=in_days(400), scope=Scope())
+    memory = compact(Memory(observations=(reading(OLD).as_observation(), much_later)))
+    stored = unpack_memory(pack_memory(memory))
+    assert list(certificate_readings(stored.observations).values()) == [reading(OLD)]
+
+
+def test_a_damaged_reading_counts_as_none():
+    damaged = Observation(at=NOW, scope=Scope(), details={"certificates of stored ": {"kind": "stored"}})
+    assert not certificate_readings([damaged])
