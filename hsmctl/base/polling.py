@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.time_limit import patience
 
 T = TypeVar("T")
 
@@ -33,13 +34,14 @@ def until(
     `look` raises an error for a state from which the wanted one cannot be reached.
 
     Raises:
-        Unreachable: `limit` passed; the wanted state can still come later.
+        Unreachable: `limit` passed, or a longer --timeout; the wanted state can still come later.
     """
-    deadline = clock.monotonic() + limit.total_seconds()
+    seconds = patience(limit.total_seconds())
+    deadline = clock.monotonic() + seconds
     pause = min(_FIRST_PAUSE, every)
     while not done(value := look()):
         if clock.monotonic() >= deadline:
-            waited = timedelta(seconds=max(0, round(limit.total_seconds())))
+            waited = timedelta(seconds=max(0, round(seconds)))
             raise Unreachable(
                 says(value),
                 f"timed out after {waited}",

@@ -22,6 +22,7 @@ from hsmctl.base.home_paths import at_home
 from hsmctl.base.password_flaws import looks_like_json, stray_characters
 from hsmctl.base.text_file import decoded, read_limited
 from hsmctl.base.text_format import shell_word
+from hsmctl.base.time_limit import SILENCE_SECONDS, patience
 
 _SHOWN = "•••"
 _ENCRYPTED = frozenset({"SecretService", "libsecret", "kwallet", "macOS", "Windows"})
@@ -253,8 +254,10 @@ def redact(text: str) -> str:
     return text
 
 
-def read_secret(source: Source, ask: Callable[[], Secret], *, seconds: float = 30.0, name: str = "secret") -> Secret:
-    """Read a secret from its source; `ask` prompts the user or asks AWS, `seconds` is the time limit of a command.
+def read_secret(
+    source: Source, ask: Callable[[], Secret], *, seconds: float = SILENCE_SECONDS, name: str = "secret"
+) -> Secret:
+    """Read a secret from its source; `ask` prompts the user or asks AWS, `seconds` is how long a command may be silent.
 
     `name` is what errors call the secret.
 
@@ -274,7 +277,7 @@ def read_secret(source: Source, ask: Callable[[], Secret], *, seconds: float = 3
             service, user = source.where
             return _from_keyring(service, user)
         case SourceKind.COMMAND:
-            return _from_command(source, seconds)
+            return _from_command(source, patience(seconds))
         case _:
             assert_never(source.kind)
 

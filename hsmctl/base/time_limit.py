@@ -133,12 +133,15 @@ def timed_out(what: str, *, silence: float | None = None, fix: str = "", activit
     """
     activity = activity or current_activity()
     why = "timed out"
-    if silence is not None and current_limit().typed is None and seconds_left():
+    is_silence = silence is not None and current_limit().typed is None and seconds_left() > 0
+    if is_silence:
         why += f" after {silence:.0f} s of silence"
     if activity.waiting_for and not fix and activity.waiting_for not in what:
         why += f" while waiting for {activity.waiting_for}"
     if tally := activity.slowest:
         why += f"; {tally.says}"
+        if not is_silence:  # it was answering, so it is only slow
+            fix = ""
     hint = more_time(tally.seconds_to_go if tally else None)
     if fix:
         hint = fix + f"; or {hint}"

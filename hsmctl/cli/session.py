@@ -304,7 +304,7 @@ class Session:
             return text
         return called(text, within(self.account().clusters, "AWS", clock=self.connection.clock)).cluster_id
 
-    def trailing_cluster(self, names: Sequence[str], _seconds: float = 0.0) -> str | None:
+    def trailing_cluster(self, names: Sequence[str]) -> str | None:
         """Return the id of the cluster, if the names that a command takes can be read as `NAME CLUSTER`."""
         if len(names) == 2:
             with suppress(HsmctlError):

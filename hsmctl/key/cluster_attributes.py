@@ -15,6 +15,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, Partial, after_change
 from hsmctl.base.evidence import Grade
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import printable, shell_word
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.connection import Service
@@ -24,7 +25,6 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, HsmUser, Role
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference, matching, reports_for
 from hsmctl.key.labels import keys_with_labels
-from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
 from hsmctl.key.rules.labels import labels_of_uneven_keys
 from hsmctl.key.rules.share_checks import approval_checks, key_approvers, owner_checks
@@ -47,7 +47,7 @@ class ClusterAttributes(Service):
         """Return the steps with key references, and the preconditions. Without cloudhsm-cli no step changes."""
         keys = [key_of_inputs(step.inputs) for step in steps]
         try:
-            with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (console, session):
+            with self.use(ClusterKeys).session(replica, seconds_left()) as (console, session):
                 listed = reports_for(session, keys)
                 reports = [_key_of_step(listed, step) for step in steps]
                 users: Sequence[HsmUser] = ()
@@ -82,7 +82,7 @@ class ClusterAttributes(Service):
         """
         if bundle:
             yield from self._set_with_approvals(replica, reference, identity, wanted, bundle)
-        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_, session):
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
             if not bundle:
                 _check_new_label(session, replica, reference, identity, wanted)
                 for name, value in wanted.items():

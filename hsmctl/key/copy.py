@@ -20,6 +20,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.polling import Wait
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
@@ -65,7 +66,6 @@ from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
 from hsmctl.token.rules.replica import Reading, Replica
 from hsmctl.token.rules.transport_name import TransportName, is_software, oaep_hash
 
-_SECONDS = 120.0
 _LAST_HASH = "sha1"
 """No token says which hashes it takes for OAEP, and some use this one whatever is asked for."""
 
@@ -168,7 +168,7 @@ class KeyCopy(Service):
             content = TokenContent(facts=facts, keys=search.keys)
             return content, self.use(PlannedTokens).inputs(replica, token, name)
 
-        return self.connection.token_opener.look([end.replica], _SECONDS, look)
+        return self.connection.token_opener.look([end.replica], seconds_left(), look)
 
     def _run(self, step: Step, results: StepResults) -> Wait[StepResults]:
         key = key_of_inputs(step.inputs)
@@ -331,7 +331,9 @@ class KeyCopy(Service):
         return _Comparison(same=source.value == target.value)
 
     def _open_token(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
-        return self.use(PlannedTokens).opened(step.inputs, TokenInputs.at(step.inputs, end).cluster, _SECONDS, end)
+        return self.use(PlannedTokens).opened(
+            step.inputs, TokenInputs.at(step.inputs, end).cluster, seconds_left(), end
+        )
 
 
 def _with_public_keys(token: Token, key: Key) -> set[Identity]:

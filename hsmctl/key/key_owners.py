@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fanout import FanOut, within
+from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
@@ -23,9 +24,6 @@ from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.replica import Replica
 
-_USERS_SECONDS = 2.0
-"""How long a finished listing waits for the names of the users."""
-_SEARCH_SECONDS = 15.0
 _CLOSING_SECONDS = 1.0
 """The time after its deadline in which a search hands over what it has."""
 
@@ -49,7 +47,7 @@ class KeyOwners(Service):
         reading = FanOut([cluster_id], self._users, self.clock)
 
         def users() -> tuple[str, ...] | None:
-            for _, outcome in reading.outcomes(self.clock.monotonic() + _USERS_SECONDS):
+            for _, outcome in reading.outcomes(deadline_for_extras(self.clock)):
                 if isinstance(outcome, Ok):
                     return outcome.value
             return None
@@ -64,7 +62,7 @@ class KeyOwners(Service):
         """
         login = self.connection.login(replica)
         user = login.user.lower()
-        deadline = self.clock.monotonic() + min(seconds, _SEARCH_SECONDS)
+        deadline = self.clock.monotonic() + seconds
         list_keys = partial(self._list_keys, replica.cluster_id, login, name, deadline)
         listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)
         named = [key for key in listing.keys if _has_name(key, name)]

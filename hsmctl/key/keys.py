@@ -11,6 +11,7 @@ from typing import TypeVar
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok
+from hsmctl.base.time_limit import patience
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
@@ -144,7 +145,7 @@ class Keys(Service):
         allow_duplicate: bool = False,
         access: KeyAccess = OWNER_ONLY,
     ) -> CreatedKeys:
-        """Create a key on the first replica, and check for up to `seconds` that all replicas list it.
+        """Create a key on the first replica, and wait until all replicas list it, as `wait_for_replicas` does.
 
         It gets the quorum of `access`; sharing it is left to `NewKeyAccess.share`.
 
@@ -172,10 +173,11 @@ class Keys(Service):
             keys = self._make(first, token, spec, access)
             seen_on: tuple[str, ...] = (first.name,)
             try:
-                coverage = watch.ask([key.identity for key in keys], deadline)
+                copied_by = self._end_of_copying(deadline)
+                coverage = watch.ask([key.identity for key in keys], copied_by)
                 listed = _try_finding(first, token, keys)
                 conversation.close()  # another token may wait for its SoftHSM folder
-                created = self._wait_until_listed(keys, replicas, listed, coverage, deadline)
+                created = self._wait_until_listed(keys, replicas, listed, coverage, copied_by, deadline)
                 seen_on = created.seen_on
             finally:
                 self.journal.append("key-generated", {"label": spec.label, "seen_on": seen_on})
@@ -240,9 +242,13 @@ class Keys(Service):
         """
         with closing(self.use(KeyCoverage).watch(replicas)) as watch:
             deadline = self.clock.monotonic() + seconds
-            return self._wait_until_listed(
-                keys, replicas, {}, watch.ask([key.identity for key in keys], deadline), deadline
-            )
+            copied_by = self._end_of_copying(deadline)
+            coverage = watch.ask([key.identity for key in keys], copied_by)
+            return self._wait_until_listed(keys, replicas, {}, coverage, copied_by, deadline)
+
+    def _end_of_copying(self, deadline: float) -> float:
+        """Return until when a replica that lacks a new key is asked again."""
+        return min(deadline, self.clock.monotonic() + patience())
 
     def _wait_until_listed(
         self,
@@ -250,9 +256,13 @@ class Keys(Service):
         replicas: Sequence[Replica],
         listed: Mapping[str, Sequence[Key]],
         coverage: Callable[[], Coverage | None],
+        copied_by: float,
         deadline: float,
     ) -> CreatedKeys:
-        """Wait until the replicas list new objects; `listed` has, by name, what some have listed since then."""
+        """Wait until the replicas list new objects; `listed` has, by name, what some have listed since then.
+
+        No search begins after `copied_by`, and none is waited for after the `deadline`.
+        """
         wanted = {(key.identity, key.material) for key in keys}
         keys_by_replica = dict(listed)
 
@@ -266,7 +276,7 @@ class Keys(Service):
                 if isinstance(reading.outcome, Ok):
                     keys_by_replica[reading.replica.name] = reading.outcome.value.keys
             waiting = [*filter(lacks_keys, waiting)]
-            if not waiting or self.clock.monotonic() >= deadline:
+            if not waiting or self.clock.monotonic() >= copied_by:
                 break
             self.clock.sleep(0.2)
         namesakes = next(iter(keys_by_replica.values()), ())

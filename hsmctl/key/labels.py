@@ -16,12 +16,12 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.settings.tokens import names_aws
 from hsmctl.base.text_format import some
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.key_problems import KeyProblems
-from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.labels import labels_of_uneven_keys
 from hsmctl.sync.background_session import BackgroundSession
 from hsmctl.token.rules.key import Identity, text
@@ -69,7 +69,7 @@ class KeyLabels(Service):
     def _ask(self, replica: Replica, session: BackgroundSession, keys: Sequence[Identity]) -> tuple[Precondition, ...]:
         labels = {key.label for key in keys}
         is_free = f"label {some(sorted(map(text, labels)))} is free on every HSM"
-        deadline = self.clock.monotonic() + step_seconds(self.connection)
+        deadline = self.clock.monotonic() + seconds_left()
         reports: Sequence[ReportedKey] = ()
         try:
             reports = session.ask(partial(keys_with_labels, labels=labels), deadline)()

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, Unreachable, UsageError
+from hsmctl.base.time_limit import patience, seconds_left
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import ENABLED, find
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference
-from hsmctl.key.planned_tokens import step_seconds
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess
@@ -28,8 +28,6 @@ from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
-
-_LISTED_WITHIN_SECONDS = 10.0
 
 
 class NewKeyAccess(Service):
@@ -48,7 +46,7 @@ class NewKeyAccess(Service):
         if allow_duplicate:
             raise UsageError("--allow-duplicate", "a key that is shared when it is created needs a new name", "omit it")
         owner = self.connection.login(replica).user.lower()
-        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (console, _session):
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (console, _session):
             users = console.users()
             connected = len(console.hsms())
         for name in access.users:
@@ -71,7 +69,7 @@ class NewKeyAccess(Service):
     def generate(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
         """Generate a key with a quorum, and return its objects as the token lists them."""
         words = generate_words(spec, access)
-        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
             session.generate_key(words)
         return tuple(self._listed(token, identity) for identity in new_identities(spec))
 
@@ -87,7 +85,7 @@ class NewKeyAccess(Service):
     ) -> Key:
         """Unwrap a key with a quorum, and return it as the token lists it."""
         words = unwrap_words(mechanism, template, access)
-        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
             session.unwrap_key(words, only_report(session, unwrapping).reference, wrapped)
         identity = Identity(CLASSES[int(template["class"])], bytes(template["id"]), bytes(template["label"]))
         return self._listed(token, identity)
@@ -99,7 +97,7 @@ class NewKeyAccess(Service):
             Partial: The key exists, but not with these users or this quorum.
         """
         try:
-            with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
+            with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
                 report = _shared(session, only_report(session, key), access.users)
         except HsmctlError as error:
             fix: str = Command(
@@ -114,7 +112,7 @@ class NewKeyAccess(Service):
 
     def _listed(self, token: Token, identity: Identity) -> Key:
         """The object that cloudhsm-cli has created; the library may ask an HSM that gets it a moment later."""
-        deadline = self.clock.monotonic() + _LISTED_WITHIN_SECONDS
+        deadline = self.clock.monotonic() + patience()
         while self.clock.monotonic() < deadline:
             for key in token.objects.find({"label": identity.label, "id": identity.key_id}):
                 if key.identity == identity:

@@ -6,22 +6,17 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 
 from hsmctl.base.errors import Conflict
-from hsmctl.base.time_limit import current_limit, seconds_left
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.uses import Uses
-from hsmctl.connection import Connection, Service
+from hsmctl.connection import Service
 from hsmctl.key.rules.change_steps import TokenInputs
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.replica import CLI_ADDRESS, Replica
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
 _FIX = "resume it with the context and configuration with which it was started, or abandon it"
-
-
-def step_seconds(_: Connection) -> float:
-    """Return the time limit of one step: the command's, if it has one."""
-    return current_limit().typed or seconds_left()
 
 
 def token_uses(step: Step, _: StepResults) -> Uses:
@@ -103,4 +98,4 @@ class PlannedTokens(Service):
 
     def opened_for(self, step: Step, results: StepResults) -> AbstractContextManager[tuple[Replica, Token]]:
         """Open the only token of a step, for the time that a step may take."""
-        return self.opened(step.inputs, results.get("cluster_id"), step_seconds(self.connection))
+        return self.opened(step.inputs, results.get("cluster_id"), seconds_left())

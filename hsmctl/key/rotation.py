@@ -13,6 +13,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Reader, Runner, check_preconditions
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -24,7 +25,7 @@ from hsmctl.key.keys import Keys
 from hsmctl.key.labels import KeyLabels, warn_of_unchecked
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import narrowed_to_spec
-from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.replication_check import replication_check
 from hsmctl.key.rules.change_steps import (
     ChangeInputs,
@@ -285,7 +286,7 @@ class KeyRotation(Service):
     def _read_users(self, planned: Precondition, results: StepResults) -> Precondition:
         inputs = SameUsersInputs.of(planned.inputs)
         replica = self.use(PlannedTokens).replica(planned.inputs, results.get("cluster_id"))
-        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session):
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
             old = by_reference(session, inputs.old_reference)
             new_keys, _ = session.keys({"class": old.object_class, "id": f"0x{inputs.new_id}"})
         if not new_keys:
@@ -302,7 +303,7 @@ class KeyRotation(Service):
         with self.use(PlannedTokens).opened_for(step, results) as (replica, _):
             replicas = [replica]
         access = access_of_step(step)
-        created = self.use(Keys).generate(replicas, spec, seconds=step_seconds(self.connection), access=access)
+        created = self.use(Keys).generate(replicas, spec, seconds=seconds_left(), access=access)
         if access.has_quorum:
             self.use(NewKeyAccess).share(replicas[0], created.keys[0], access)
         return {"made": uri_of(new_identities(spec)[0])}
@@ -335,7 +336,7 @@ class KeyRotation(Service):
             scope,
             lambda keys: [key for key in keys if key.identity == identity],
             attributes_of_inputs(step.inputs),
-            seconds=step_seconds(self.connection),
+            seconds=seconds_left(),
         )
         check_preconditions(plan)
         warn_of_unchecked(plan.preconditions)

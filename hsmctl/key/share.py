@@ -10,6 +10,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import counted, printable
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -21,7 +22,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role, find
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference, matching, reports_for
-from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.share_checks import (
     ShareInputs,
@@ -147,7 +148,7 @@ class KeyShare(Service):
     def _look(self, step: Step, results: StepResults) -> StepResults | None:
         inputs = ShareInputs.of(step.inputs)
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-        with self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_, session):
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
             key = _key_of(session, inputs)
         if is_as_wanted(key, inputs.with_user, shared=step.action == KeyAction.SHARE_KEY):
             return {}

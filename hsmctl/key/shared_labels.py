@@ -10,13 +10,13 @@ from hsmctl.base.command import joined
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.fanout import within
 from hsmctl.base.text_format import printable, some
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.token.rules.key import ObjectClass
 
-_SEARCH_SECONDS = 15.0
 _CLOSING_SECONDS = 1.0
 """The time after its deadline in which a search hands over what it has."""
 
@@ -40,7 +40,7 @@ class SharedLabels(Service):
         wanted = {user: sorted(filter(None, of_user)) for user, of_user in labels.items() if any(of_user)}
         if not wanted:
             return LabelClashes()
-        deadline = self.clock.monotonic() + _SEARCH_SECONDS
+        deadline = end_of_limit(self.clock)
         list_keys = partial(self._list_keys, cluster_id, wanted, deadline)
         try:
             listing = within(list_keys, "the client host", clock=self.clock, deadline=deadline + _CLOSING_SECONDS)

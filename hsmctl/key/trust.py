@@ -13,6 +13,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Partial, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -28,7 +29,7 @@ from hsmctl.host.session_check import change_obstacles
 from hsmctl.key.admins import Admins
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.cluster_keys import ClusterKeys, by_reference
-from hsmctl.key.planned_tokens import PlannedTokens, step_seconds, token_uses
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.share import KeyShare
 from hsmctl.token.rules.key import Key
@@ -95,7 +96,7 @@ class KeyTrust(Service):
         )
         with (
             after_change(f"{inputs.reference} was changed"),
-            self.use(ClusterKeys).session(replica, step_seconds(self.connection)) as (_console, session),
+            self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session),
         ):
             report = by_reference(session, inputs.reference)
         if str(report.attributes.get(TRUSTED)).lower() != inputs.value or TRUSTED in report.differing:

@@ -15,6 +15,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import instant
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
@@ -39,8 +40,6 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
 from hsmctl.token.token_opener import find_one
 
-_SECONDS = 120.0
-"""Time limit for wrapping."""
 _WRAPS_ONLY: Mapping[str, Value] = {"class": 2, "key_type": 0, "wrap": True, "encrypt": False, "verify": False}
 
 
@@ -163,7 +162,7 @@ class KmsImport(Service):
         when_visible = self.use(KmsKeys).when_visible
         parameters = yield from when_visible(partial(kms.import_parameters, algorithm=inputs.algorithm), step, found)
         yield f"wrapping the key on {inputs.on}"
-        with self._planned.opened(step.inputs, inputs.realm, _SECONDS) as (at, token):
+        with self._planned.opened(step.inputs, inputs.realm, seconds_left()) as (at, token):
             wrapped = self._wrapped(at, token, _unchanged(token, key), parameters, inputs.hash)
         expires = datetime.fromisoformat(inputs.expires) if inputs.expires else None
         send = partial(kms.import_material, token=parameters.token, wrapped=wrapped, expires=expires)

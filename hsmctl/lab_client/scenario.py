@@ -13,6 +13,7 @@ from typing import Any, assert_never
 from hsmctl.base.documents import toml_document
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Service
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.values import LabFault
@@ -22,7 +23,6 @@ WAIT_SECONDS = 120.0
 """How long a step waits for replication."""
 _LOOK_SECONDS = 0.5
 _ACTIONS = "use one of say, fault, generate, wait, clear"
-_KEY_SECONDS = 30.0
 _LARGEST = 10_000_000
 _EXAMPLE = "hsmctl help lab"
 _ABOUT = ("key", "user", "region")
@@ -159,7 +159,7 @@ class Scenarios(Service):
         replica = next((replica for replica in there if replica.name == hsm), None)
         if replica is None:
             raise Conflict(f"cannot create a key on {hsm}", "no cluster has this HSM", "hsmctl lab status")
-        with connection.tokens.open(replica, connection.login(replica), self.clock.monotonic() + _KEY_SECONDS) as token:
+        with connection.tokens.open(replica, connection.login(replica), end_of_limit(self.clock)) as token:
             if step.if_missing and token.objects.find({"label": spec.label}):
                 return f"{hsm} has the key {spec.label.decode()}"
             token.generate(spec)

@@ -451,7 +451,7 @@ class EvidenceChecks(Service):
                 enforcement = session.enforcement()
 
         listing_deadline = None
-        if deadline and len(logins.logins) > 1:  # so that a late user does not cost the keys of the others
+        if deadline:  # earlier, so that a late listing hands over what it has
             listing_deadline = self._host_deadline(deadline)
         listings = self.use(KeyListings)
         listing = listings.through(

@@ -19,6 +19,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
@@ -32,8 +33,8 @@ if TYPE_CHECKING:
 
 _logger = logging.getLogger(__name__)
 _POLL_SECONDS = 1.0
-_ANSWER_SECONDS = 15.0
-"""Time for cloudhsm-cli's last answer after the waiting time."""
+_LAST_ANSWER_SECONDS = 15.0
+"""The key exists by then, so the answer that is on its way at the time limit is still awaited."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,7 +112,7 @@ class CoverageWatch:
         """Start to wait until every HSM behind the tokens has the keys; the answer is None if they hide no HSMs."""
         if self.session is None:
             return lambda: self._without_asking
-        until = max(deadline, self._connection.clock.monotonic()) + _ANSWER_SECONDS
+        until = max(deadline, end_of_limit(self._connection.clock)) + _LAST_ANSWER_SECONDS
         answer = self.session.ask(partial(self._poll, self.session, keys, deadline), until)
 
         def coverage() -> Coverage:

@@ -17,9 +17,10 @@ from typing import TYPE_CHECKING
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
-from hsmctl.base.fanout import FanOut, each, late
+from hsmctl.base.fanout import FanOut, each
 from hsmctl.base.settings.hints import NAMES, config_set
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import more_time
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Service
 from hsmctl.state.rules.observation import Memory
@@ -171,7 +172,7 @@ class ReplicaChecks(Service):
         deadline = began + seconds
         further_users.read_ahead(deadline)
         run = _Check(self, replicas, logins, further_users, deadline, nonce)
-        fan = FanOut(replicas, lambda replica: run.read(replica, nonce), self.clock)
+        fan = run.start()
         seen_twice: frozenset[KeyOnReplica] = frozenset()
         for moment in (began + seconds / 2, deadline):
             for index, outcome in fan.outcomes(moment):
@@ -264,7 +265,7 @@ class ReplicaChecks(Service):
             raise Unreachable(
                 f"{replica.name}: not enough time to use {counted(len(allowed), 'key')}",
                 f"at {USES_PER_SECOND:.0f} keys per second it takes {seconds_needed:.0f} s",
-                "set a longer --timeout",
+                more_time(seconds_needed),
             )
         return refused(token.prove(nonce, allowed, USES_PER_SECOND), reasons)
 
@@ -304,6 +305,13 @@ class _Check:
         if self._nonce:
             return self._reader.signatures(self._nonce)
         return None
+
+    def start(self) -> FanOut[Replica, Inventory]:
+        """Begin the first reading of every replica."""
+        self._first_readings = FanOut(
+            self._replicas, lambda replica: self.read(replica, self._nonce), self._reader.clock
+        )
+        return self._first_readings
 
     def read(self, replica: Replica, nonce: bytes | None = None) -> Inventory:
         """Read one replica as its own user and the further ones; one of those that fails costs only its keys."""
@@ -345,7 +353,7 @@ class _Check:
         """Compare the readings so far. A replica without an answer counts as unreadable."""
         if self._report is None:
             readings: Sequence[Reading] = [
-                self._readings.get(index, Reading(replica, late(replica)))
+                self._readings.get(index) or Reading(replica, self._first_readings.late(index))
                 for index, replica in enumerate(self._replicas)
             ]
             readings = self._further_users.comparable(readings)

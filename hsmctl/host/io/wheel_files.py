@@ -15,9 +15,8 @@ from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Conflict, Unreachable, UsageError, explained, reason
 from hsmctl.base.secret import redact
 from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, patience
 from hsmctl.host.rules.wheels import Wheel, WheelSet
-
-_PIP_SECONDS = 90.0
 
 
 def read_wheels(wheel_set: WheelSet, folder: Path) -> tuple[bytes, ...]:
@@ -49,12 +48,14 @@ def download_wheels(wheel_set: WheelSet) -> tuple[bytes, ...]:
             lines = (f"{wheel.requirement} --hash=sha256:{wheel.sha256}\n" for wheel in wheel_set.wheels)
             requirements.write_text("".join(lines))
             options = (*wheel_set.pip_options, "--no-input", "--retries=1", f"--dest={folder}")
-            run = run_limited((*pip, "download", *options, f"--requirement={requirements}"), _PIP_SECONDS)
+            run = run_limited(
+                (*pip, "download", *options, f"--requirement={requirements}"), patience(LONG_SILENCE_SECONDS)
+            )
             if run.returncode:
                 raise Unreachable(what, f"pip failed: {_first_error(run.stderr)}", fix)
             return read_wheels(wheel_set, Path(folder))
     except subprocess.TimeoutExpired as error:
-        raise Unreachable(what, f"pip timed out after {_PIP_SECONDS:.0f} s", fix) from error
+        raise Unreachable(what, "pip timed out", fix) from error
     except OSError as error:
         raise Unreachable(what, reason(error), fix) from error
 

@@ -14,7 +14,7 @@ from typing import BinaryIO
 
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.pem import pem_blocks
-from hsmctl.cli.verb import typed
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, current_limit, deadline_for_answer, more_time
 from hsmctl.key.io.file_formats import file_parts
 from hsmctl.token.rules.algorithms import PIECE, at_most
 
@@ -64,7 +64,7 @@ def read_parts(path: str, seconds: float) -> Iterator[bytes]:
                     return
     except TimeoutError:
         source = "standard input" if path == "-" else path
-        raise Unreachable(f"cannot read all of {source}", "timed out", "allow more time with --timeout") from None
+        raise Unreachable(f"cannot read all of {source}", "timed out", more_time()) from None
     except OSError as error:
         raise Conflict(path, error.strerror or str(error), "choose a readable file, or - for standard input") from error
 
@@ -72,7 +72,7 @@ def read_parts(path: str, seconds: float) -> Iterator[bytes]:
 def time_for(path: str, seconds: float) -> float:
     """The time limit for streaming a file: the typed one, or the default and a second for each MiB."""
     with suppress(OSError):
-        if not typed("deadline"):
+        if current_limit().typed is None:
             status = os.fstat(0) if path == "-" else Path(path).stat()
             return seconds + status.st_size // PIECE
     return seconds
@@ -85,7 +85,7 @@ def _next_part(stream: BinaryIO, deadline: float) -> bytes:
         return stream.read(PIECE)
     part = bytearray()
     while len(part) < PIECE:
-        seconds_left = deadline - time.monotonic()
+        seconds_left = deadline_for_answer(deadline, LONG_SILENCE_SECONDS) - time.monotonic()
         if seconds_left <= 0 or not select.select([descriptor], [], [], seconds_left)[0]:
             raise TimeoutError
         more = os.read(descriptor, PIECE - len(part))

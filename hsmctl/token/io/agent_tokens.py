@@ -20,10 +20,11 @@ from hsmctl.agent.frame import LIMIT, LOGIN_LIMIT, PRIVATE_CONFIGURATION, PROTOC
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, PinRefused, TimedOut, Unreachable, UsageError, reason
-from hsmctl.base.progress import reported_if_slow
+from hsmctl.base.progress import awaited, reported_if_slow, tallied
 from hsmctl.base.secret import Secret, redact
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, SILENCE_SECONDS, deadline_for_answer, timed_out
 from hsmctl.token.io.address import (
     ModuleAddress,
     NodeAddress,
@@ -189,7 +190,7 @@ class Tokens:
         match address:
             case NodeAddress():
                 authority = self._authority(cluster_id) if callable(self._authority) else self._authority
-                return open_node(address, authority, deadline)
+                return open_node(address, authority, deadline_for_answer(deadline, _LAB_HSM_SILENCE))
             case ModuleAddress():
                 return open_module(address, self._locks, deadline, self._command, self._grace)
         if self._hosts is None:
@@ -264,7 +265,6 @@ class Token:
     def set_deadline(self, deadline: float) -> None:
         """Give the following requests another deadline. An agent on a client host learns it with the next one."""
         self._deadline = deadline
-        self._channel.set_deadline(deadline)
 
     def ping(self) -> None:
         """Check that the agent answers."""
@@ -355,10 +355,8 @@ class Token:
         try:
             with reported_if_slow(waiting_for("the PKCS#11 library")):
                 yield
-        except Unreachable as error:
-            if _is_time_out(error):
-                raise with_likely_cause(error) from error
-            raise
+        except TimedOut as error:
+            raise with_likely_cause(error) from error
 
     def _parse_keys(self, reply: Mapping[str, Any]) -> tuple[Key, ...]:
         """Return the keys in a reply."""
@@ -371,9 +369,11 @@ class Token:
         keys: list[Key] = []
         unreadable: list[str] = []
         total: int | None = None
-        with self._closing_after_errors():
+        with tallied("object", self._clock) as tally, self._closing_after_errors():
             for part in self._replies(op, args):
-                keys += parse_keys(part, self._vendor)
+                if page := parse_keys(part, self._vendor):
+                    keys += page
+                    tally.add(page, part.get("expected"))
                 unreadable += (str(raw["unreadable"]) for raw in part["keys"] if "unreadable" in raw)
                 total = part.get("total")
         if unreadable and not keys:
@@ -396,7 +396,8 @@ class Token:
                 yield
         except Unreachable as error:
             self._channel.close()
-            if self._setup.refuses_every_key and _is_time_out(error):  # UNCONFIRMED: the check holds up listings too
+            # UNCONFIRMED: the check holds up listings too.
+            if self._setup.refuses_every_key and isinstance(error, TimedOut):
                 raise type(error)(error.what, f"{error.why}; {_ONE_HSM}", one_hsm_fix("pkcs11")) from error
             raise
 
@@ -404,10 +405,12 @@ class Token:
         """Yield the `ok` values of all replies to one request; the caller must read every one."""
         self._asked += 1
         left = max(0, int((self._deadline - time.monotonic()) * 1000))
+        silence = _allowed_silence(op, args)
+        self._channel.set_deadline(deadline_for_answer(self._deadline, silence))
         write_frame(self._channel.write, {"id": self._asked, "op": op, "args": args, "deadline_ms": left})
         more = True
         while more:
-            reply = read_frame(self._channel.read_exactly, self._limit)
+            reply = self._next_reply(silence)
             match reply:
                 case None:
                     raise ConnectionResetError("the other side closed the connection")
@@ -421,6 +424,16 @@ class Token:
                     yield answer
                 case _:
                     raise Malformed("the reply belongs to a different request")
+
+    def _next_reply(self, silence: float) -> Mapping[str, Any] | None:
+        """Wait for one reply; None if the other side has closed the connection."""
+        give_up_at = deadline_for_answer(self._deadline, silence)
+        self._channel.set_deadline(give_up_at)
+        with (
+            awaited(f"the PKCS#11 library of {self._name}"),
+            _errors_translated(self._name, silence if give_up_at < self._deadline else None),
+        ):
+            return read_frame(self._channel.read_exactly, self._limit)
 
     def _package_error(self, why: str) -> UsageError:
         """Return the error of a client host without python-pkcs11. Nothing was changed."""
@@ -437,8 +450,13 @@ class Token:
 
 
 _HINT = Command("doctor", cluster=None)
+_ANSWERED_AT_ONCE = frozenset({"hello", "slots", "login", "ping"})
+"""Operations without keys, which the key availability check cannot hold up."""
+_LAB_HSM_SILENCE = 10.0
+"""Seconds to connect to an HSM of the lab, which runs on this machine."""
 _REPEATABLE = frozenset({"find", "read", "wrap", "token", "use", "verify"})
 """Operations that change nothing and can be repeated."""
+_PLAIN_TIME_OUTS = ("timed out", "the deadline has passed", "The read operation timed out")
 _CHANGING = frozenset({"create", "unwrap", "derive", "change", "destroy"})
 _WITH_TOKEN_KEYS = frozenset({"generate", "create", "unwrap", "derive", "wrap", "use", "verify", "mac-begin"})
 _ONE_HSM = "the cluster has one HSM, and the key availability check of the library needs two"
@@ -454,13 +472,16 @@ def _as_names(identities: Collection[Identity] | None) -> list[tuple[int, str, s
     return [(CLASS_NUMBERS[object_class], key_id.hex(), label.hex()) for object_class, key_id, label in identities]
 
 
-def _is_time_out(error: Unreachable) -> bool:
-    return isinstance(error, TimedOut) or isinstance(error.__cause__, TimeoutError)
+def _allowed_silence(op: str, args: Mapping[str, Any]) -> float:
+    """Return how long the library may be silent about a request; a benchmark is silent for its `seconds`."""
+    if op in _ANSWERED_AT_ONCE:
+        return SILENCE_SECONDS
+    return LONG_SILENCE_SECONDS + float(args.get("seconds") or 0)
 
 
 @contextmanager
-def _errors_translated(name: str) -> Iterator[None]:
-    """Convert connection errors to Unreachable."""
+def _errors_translated(name: str, silence: float | None = None) -> Iterator[None]:
+    """Convert connection errors to Unreachable; `silence` is as in `timed_out`."""
     try:
         yield
     except ssl.SSLCertVerificationError as error:
@@ -470,7 +491,10 @@ def _errors_translated(name: str) -> Iterator[None]:
             Command("hsm list", cluster=SAME_CLUSTER),
         ) from error
     except TimeoutError as error:
-        why = "the TLS handshake timed out" if str(error).startswith("_ssl.c:") else str(error)
-        raise Unreachable(f"no answer from {name} in time", why, _HINT) from error
+        time_out = timed_out(f"no answer from {name} in time", silence=silence, fix=_HINT)
+        last_words = "the TLS handshake timed out" if str(error).startswith("_ssl.c:") else str(error)
+        if last_words not in _PLAIN_TIME_OUTS:
+            time_out = TimedOut(time_out.what, f"{time_out.why}; {last_words}", time_out.hint, fix=time_out.fix)
+        raise time_out from error
     except (OSError, Malformed) as error:
         raise Unreachable(f"no answer from {name}", reason(error), _HINT) from error
