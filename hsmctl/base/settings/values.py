@@ -286,7 +286,7 @@ def _cli_mode(raw: object, what: str, path: Path) -> CliMode:
 
     word = _string(raw, what, path)
     if word not in list(CliMode):
-        raise UsageError(what, f"unknown mode {word}", nearest(word, CliMode) or "use auto, interactive or single")
+        raise UsageError(what, f"{word} is not auto, interactive or single", nearest(word, CliMode))
     return CliMode(word)
 
 
