@@ -15,6 +15,7 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
 from hsmctl.base.secret import Prompt, PromptKind, Source, SourceKind
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
@@ -43,9 +44,6 @@ from hsmctl.token.rules.replica import Reading, Replica
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
-
-SECONDS = 60.0
-"""Time limit of one request to the HSMs, with the login."""
 
 
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
@@ -145,7 +143,7 @@ class ServiceKeys:
     @cached_property
     def readings(self) -> Sequence[Reading]:
         """Return what each replica lists, read once; raises the first error if none could be read."""
-        readings = list(self._as_user.use(ReplicaChecks).readings(self.replicas, seconds=SECONDS / 2))
+        readings = list(self._as_user.use(ReplicaChecks).readings(self.replicas, seconds=seconds_left()))
         if isinstance(first := readings[0].outcome, Failed) and not any(isinstance(r.outcome, Ok) for r in readings):
             raise first.error
         return readings
@@ -157,15 +155,15 @@ class ServiceKeys:
 
     def key_name(self, text: str) -> KeyName:
         """Parse the name of a key, which may be a key-reference."""
-        return self._as_user.use(KeyReferences).resolve(self.replicas, KeyName.parse(text), SECONDS)
+        return self._as_user.use(KeyReferences).resolve(self.replicas, KeyName.parse(text), seconds_left())
 
     def describe_token(self) -> TokenFacts:
         """Return what the token says about itself, after a login."""
-        return self._as_user.token_opener.look(self.replicas, SECONDS, lambda _, token: token.objects.describe())
+        return self._as_user.token_opener.look(self.replicas, seconds_left(), lambda _, token: token.objects.describe())
 
     def public_key(self, key: ServiceKey) -> str:
         """Return the public key as the HSM gives it, PEM."""
-        return self.certificates.public(self.replicas, name_of(key), seconds=SECONDS)[1].decode()
+        return self.certificates.public(self.replicas, name_of(key), seconds=seconds_left())[1].decode()
 
     def check_label(self, key: ServiceKey) -> None:
         """Refuse the label of a new key if a missing key of the service's user has it."""
@@ -179,12 +177,12 @@ class ServiceKeys:
         attributes["private"]["sensitive"] = True
         size = key.algorithm[len(kind) + 1 :]
         spec = KeySpec(kind=kind, size=size, label=identity.label, key_id=identity.key_id, attributes=attributes)
-        self._as_user.use(Keys).generate(self.replicas, spec, seconds=SECONDS)
+        self._as_user.use(Keys).generate(self.replicas, spec, seconds=seconds_left())
 
     def store_certificates(self, key: ServiceKey) -> None:
         """Store a key's chain: SunPKCS11 needs exactly one certificate with its id, and the issuers on the token."""
         own, *issuers = KeyFormats().certificates(key.certificate.encode())
-        with self._as_user.token_opener.opened(self.replicas, SECONDS) as (replica, token):
+        with self._as_user.token_opener.opened(self.replicas, seconds_left()) as (replica, token):
             for issuer in issuers:
                 digest = sha256(bytes(issuer.template["value"])).digest()[:8]
                 _replace_certificate(token, issuer, f"issuer-{digest.hex()}".encode(), digest)

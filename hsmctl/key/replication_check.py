@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Partial
 from hsmctl.base.polling import Wait
+from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
@@ -19,9 +20,6 @@ from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.token.replicas import as_crypto_user
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.replica import Replica
-
-_SECONDS = 30.0
-"""Maximum time until every HSM lists the keys."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -85,9 +83,11 @@ class ReplicationCheck(Service):
         of_cluster = [replica for replica in replicas if replica.cluster_id == cluster_id]
         others = [replica for replica in as_crypto_user(of_cluster, first.user) if replica != first]
         yield f"checking {', '.join(replica.name for replica in (first, *others))}"
-        listed = service.search([first], lambda _, search: search.find_identities(inputs.identities), seconds=_SECONDS)
+        listed = service.search(
+            [first], lambda _, search: search.find_identities(inputs.identities), seconds=seconds_left()
+        )
         keys = _find_keys(inputs.identities, listed, first)
-        created = service.wait_for_replicas(keys, (first, *others), seconds=_SECONDS)
+        created = service.wait_for_replicas(keys, (first, *others), seconds=seconds_left())
         if created.missing_on:
             what = f"not every HSM of {cluster_id} lists the copied keys"
             present_on = ", ".join(created.seen_on) or "none"

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
+from threading import Event
 
 import pytest
 from hsmctl.screens.state.key_rows import CliListing, key_rows, list_keys
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.views.key.details import key_lines
 from support.screens.stage import opened
-from support.world import CLUSTER, HSMS, NOW, World, aes, made_keys, three_hsms
+from support.world import CLUSTER, HSMS, NOW, FakeClock, FakeToken, World, aes, made_keys, three_hsms
+from textual import events
 from textual.events import Paste
 
 from hsmctl.app import forms
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.marks import Mark
+from hsmctl.base.progress import tallied
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.base.time_limit import timed_out
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyAge
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
@@ -52,6 +57,50 @@ async def test_the_browser_says_who_saw_what_where() -> None:
         await stage.press("K")
         await stage.sees("Keys visible to crypto_user", "Covers 5 of 12 keys")
         await stage.sees("db-kek-000")
+
+
+def list_in_two_pages(world: World, second_page: Callable[[], object]) -> None:
+    """Let the screen's listing deliver two of the five keys after 40 s, and the others when `second_page` returns."""
+
+    class PagedToken(FakeToken):
+        def inventory(self, *, skip_unreadable=False):
+            inventory = super().inventory()
+            if not skip_unreadable:  # else it is the sync check's listing
+                clock = FakeClock()
+                with tallied("object", clock) as tally:
+                    clock.sleep(40)
+                    tally.add(inventory.keys[:2], 5)
+                    second_page()
+            return inventory
+
+    world.tokens.token_for = PagedToken
+
+
+async def test_the_list_fills_as_pages_arrive_and_says_how_long_the_rest_takes() -> None:
+    world = World()
+    arrived = Event()
+    list_in_two_pages(world, arrived.wait)
+    async with opened(world) as stage:
+        stage.app.post_message(events.Key("K", "K"))
+        await stage.until(lambda: "db-kek-001" in stage.text, "the first page")
+        first_text = stage.text
+        arrived.set()
+        await stage.sees("db-kek-004")
+    assert "Read 2 of 5 objects, about 1 min left" in first_text
+    assert "db-kek-004" not in first_text
+
+
+async def test_a_list_that_times_out_keeps_its_first_pages_but_changes_none_of_them() -> None:
+    def fall_silent():
+        raise timed_out("no answer")
+
+    world = World()
+    list_in_two_pages(world, fall_silent)
+    async with opened(world) as stage:
+        await stage.press("K")
+        await stage.sees("db-kek-001", "The list is incomplete", "read 2 of 5 objects")
+        await stage.press("U")
+        await stage.sees("not all keys have been read")
 
 
 async def test_filters_by_text_by_absence_and_by_column() -> None:

@@ -92,7 +92,7 @@ class KeyMade:
     metavar="HSM",
     help="Cluster, HSM or token on which to create the key.",
 )
-@timeout_option("30s", "Time limit for the key to appear on every HSM.")
+@timeout_option(says="Time limit, also for the key to appear on every HSM.")
 @client_option
 @crypto_user_option
 @break_glass_option
@@ -110,7 +110,6 @@ def generate_key(
     replica: str | None,
     only_host: str | None,
     crypto_user: str,
-    deadline: float,
     break_glass: str,
     access: KeyAccess,
     *,
@@ -125,9 +124,7 @@ def generate_key(
     session.connection.break_glass = break_glass
     session.connection.check_may_write()
     session.check_account(cluster)
-    choice = TokenChoice(
-        session=session, cluster=cluster, name=replica, client=only_host, user=crypto_user, time_limit=deadline
-    )
+    choice = TokenChoice(session=session, cluster=cluster, name=replica, client=only_host, user=crypto_user)
     with choice.hints_completed(), choice.token_named():
         replicas = choice.whole_cluster()
         session.connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generating(spec))

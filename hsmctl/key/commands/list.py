@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from hsmctl.base.command import SAME_CLUSTER, Command, joined
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.base.progress import current_activity
 from hsmctl.base.settings.tokens import names_aws
 from hsmctl.base.text_format import counted, printable, shell_word, shortened, some, user_names
 from hsmctl.cli.output import Format
@@ -157,7 +158,7 @@ class KeyShown:
 )
 @client_option
 @crypto_user_option
-@timeout_option("30s")
+@timeout_option()
 def list_keys(
     session: Session,
     cluster: str | None,
@@ -167,7 +168,6 @@ def list_keys(
     terms: str,
     sort: str,
     limit: int | None,
-    deadline: float,
     *,
     sharing: bool,
     all_users: bool,
@@ -177,11 +177,12 @@ def list_keys(
     A filter with owner:USER also searches the keys of all users. Exit code 6 if a login failed.
     For the details of one key use `key show`, for totals by type `key inventory`.
     """
-    choice = TokenChoice(
-        session=session, cluster=cluster, name=on, client=only_host, user=crypto_user, time_limit=deadline
-    )
+    choice = TokenChoice(session=session, cluster=cluster, name=on, client=only_host, user=crypto_user)
     with choice.token_named():
-        document, warnings, has_failed = _list(choice, terms, sort, limit, sharing=sharing, all_users=all_users)
+        try:
+            document, warnings, has_failed = _list(choice, terms, sort, limit, sharing=sharing, all_users=all_users)
+        except TimedOut as error:
+            return _show_first_pages(choice, error, terms, sort, limit)
     view = LIST
     code = ExitCode.PARTIAL if has_failed else ExitCode.OK
     if warnings and not document.keys:
@@ -206,6 +207,32 @@ def find_keys(_session: Session, choice: TokenChoice, terms: tuple[str, ...], *,
         view = replace(FOUND, nothing="no key is known to match")
         return _show_list(choice, view, document, warnings, ExitCode.PARTIAL)
     return _show_list(choice, FOUND, document, warnings, ExitCode.OK if document.keys else ExitCode.NO)
+
+
+def _show_first_pages(choice: TokenChoice, error: TimedOut, query: str, sort: str, limit: int | None) -> int:
+    """Show the keys that a listing had read when it timed out; a filter needs the whole list.
+
+    Raises:
+        TimedOut: the `error`, if there is nothing to show.
+    """
+    from hsmctl.key.keys_so_far import keys_so_far  # slow to import, and rarely needed
+
+    keys = sorted(keys_so_far(current_activity()), key=_SORTS[sort])
+    if not keys or query.strip():
+        raise error
+    connection = choice.session.connection
+    replica = choice.replicas()[0]
+    rows = key_rows(keys, choice.label(replica))
+    document = KeyList(
+        replica=replica.cluster_id or replica.name,
+        user=connection.login(replica).user,
+        taken_at=connection.clock.now(),
+        total=None,
+        keys=tuple(rows[:limit]),
+        seen=len(rows),
+    )
+    warning = f"the list is incomplete: {error}; " + error.hint
+    return choice.session.show(LIST, document, warnings=(warning,), code=ExitCode.UNKNOWN)
 
 
 def _show_list(

@@ -71,7 +71,7 @@ def ssh_agent(
     agents = session.connection.use(SshAgents)
     received: list[int] = []
     with (
-        agents.opened(choice.single_token(), names, seconds=choice.time_limit) as signer,
+        agents.opened(choice.single_token(), names, seconds=choice.seconds) as signer,
         _signals_handled(_ENDING_SIGNALS, received.append),
     ):
         answer = partial(_answer, session, choice, signer)

@@ -16,6 +16,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import has_only_tokens, is_cluster_token
 from hsmctl.base.text_format import printable, some
+from hsmctl.base.time_limit import OVERALL_SECONDS, current_limit, seconds_left
 from hsmctl.cli.key_tokens import key_replicas, token_or_cluster, use_only_host
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session, named
@@ -47,7 +48,7 @@ class TokenChoice:
     session: Session
     cluster: str | None
     name: str | None
-    time_limit: float
+    time_limit: float = 0.0
     names: list[KeyName] = field(default_factory=list, compare=False)
     """The keys that the command has named."""
     needs_token: bool = True
@@ -61,8 +62,8 @@ class TokenChoice:
 
     @property
     def seconds(self) -> float:
-        """Return what is left of the time limit; at least a sixth of it, because a prompt may have used it up."""
-        return max(self.time_limit / 6, self.time_limit - self.session.age())
+        """Return what is left of the time limit; at least a sixth, for the steps after one that used it up."""
+        return max(min(current_limit().seconds, OVERALL_SECONDS) / 6, seconds_left())
 
     def key_name(self, text: str) -> KeyName:
         """Parse the name of a key; a key-reference is looked up with cloudhsm-cli."""
@@ -372,17 +373,14 @@ def with_token_options(function: Callable[..., int]) -> Callable[..., int]:
         on: str | None,
         only_host: str | None,
         crypto_user: str,
-        deadline: float,
         **typed: object,
     ) -> int:
-        choice = TokenChoice(
-            session=session, cluster=cluster, name=on, client=only_host, user=crypto_user, time_limit=deadline
-        )
+        choice = TokenChoice(session=session, cluster=cluster, name=on, client=only_host, user=crypto_user)
         with choice.hints_completed(), choice.owner_named(), choice.quorum_explained(), choice.token_named():
             return function(session, choice=choice, **typed)
 
     for option in (
-        timeout_option("30s"),
+        timeout_option(),
         crypto_user_option,
         client_option,
         click.option(
