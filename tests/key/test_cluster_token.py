@@ -117,7 +117,7 @@ def test_a_named_cluster_does_not_pass_on_other_tokens_that_agree(world) -> None
 
 def test_without_the_library_keys_are_listed_and_shown_and_the_rest_names_the_package(world) -> None:
     world.tokens.errors[CLUSTER] = NoLibrary("no library", "app1 has none", "install cloudhsm-pkcs11")
-    attributes = {"key-reference": "0x00000000000000a1", "modulus": "0xc0ffee"}
+    attributes = {"label": "tls", "modulus": "0xc0ffee"}
     world.consoles.cluster.keys = (
         ReportedKey(
             reference="0x00000000000000a1",

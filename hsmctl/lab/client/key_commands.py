@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import random
+import re
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -26,6 +27,7 @@ _NAMED_UNAVAILABLE = (
     "Key {} does not meet the availability requirements - "
     "The key must be available on at least 2 HSMs before being used"
 )
+_HEX = re.compile("0x([0-9a-f]{2})+")
 Said = list[Mapping[str, Any]]
 """The entries for one key, from each HSM that has it."""
 Found = dict[str, Said]
@@ -40,8 +42,8 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
     check_availability(session, cluster)
     start = _number(asked, "starting-token", 0)
     login_of = session.login_of(cluster)
-    groups = cluster.grouped("key digest", continued=start > 0)
     filters = asked.many("filter")
+    groups = cluster.grouped("key digest", continued=start > 0 or bool(filters))
     if not start or cluster.last_listing[0] != (groups, filters, login_of):
         cluster.last_listing = (groups, filters, login_of), find_keys(cluster, filters, groups)
     found = cluster.last_listing[1]
@@ -135,7 +137,9 @@ def find_keys(cluster: ClusterConnections, filters: Sequence[str], groups: Group
         CommandError: a filter is not valid.
     """
     wanted = [_filter(each) for each in filters]
-    found = collect_keys(cluster, groups, full=any(name not in ("key-reference", "label") for name, _ in wanted))
+    groups = groups or cluster.grouped("key digest", continued=True)
+    full = any(name not in ("key-reference", "label") for name, _ in wanted)
+    found = collect_keys(cluster, groups, full=full, references=_candidates(cluster, groups, dict(wanted)))
     return {
         reference: said
         for reference, said in sorted(found.items())
@@ -219,6 +223,19 @@ def _write_to_all(destination: ClusterConnections, key: Mapping[str, Any]) -> in
         except CommandError:
             failed += 1
     return failed
+
+
+def _candidates(cluster: ClusterConnections, groups: Groups, wanted: Mapping[str, str]) -> list[str] | None:
+    """Return the references of the keys that may match on any HSM, without reading the others; None for all keys."""
+    if reference := re.fullmatch("0x([0-9a-f]{1,16})", wanted.get("key-reference", "")):
+        return [f"0x{reference[1]:0>16}"]
+    having = {name: wanted[name][2:] for name in ("id", "check-value") if _HEX.fullmatch(wanted.get(name, ""))}
+    if "label" in wanted and "\\" not in wanted["label"]:  # a backslash may stand for a byte that is not UTF-8
+        having["label"] = wanted["label"].encode(errors="surrogateescape").hex()
+    if not having:
+        return None
+    batches = (batch for line, *_ in groups.values() for batch in cluster.stream_from(line, "key list", having=having))
+    return sorted({key["reference"] for batch in batches for key in batch["keys"]})
 
 
 def _filter(text: str) -> tuple[str, str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import hashlib
 from collections.abc import Iterator, Mapping
+from functools import partial
 
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm import key_attributes, key_use
@@ -22,6 +23,7 @@ from hsmctl.lab.hsm.user import UserRole
 from hsmctl.lab.hsm.user_requests import USERS, Answer, Arguments, Operation
 
 BATCH = 500
+_INDEXED = ("label", "id", "check-value")
 _MOST_SHARERS = 7
 _CRYPTO_USERS = frozenset({UserRole.CRYPTO_USER})
 _ONE_WAY = {"extractable": "true", "modifiable": "true", "wrap-with-trusted": "false"}
@@ -43,11 +45,22 @@ def listing(hsm: Administration, client: ClientLogin, args: Arguments) -> Iterat
     """List the keys visible to the logged-in user, in batches, with the label only or all attributes."""
     with hsm.node.lock:
         keys = hsm.node.listing.by_reference(_whose(client))
-    wanted = keys if args.get("references") is None else args["references"]
+        wanted = keys if args.get("references") is None else args["references"]
+        if args.get("having"):
+            wanted = _references_having(hsm, args["having"])
     chosen = [keys[reference] for reference in wanted if reference in keys]
     for start in range(0, len(chosen), BATCH):
         yield {"keys": [_key_document(hsm, key, full=bool(args.get("full"))) for key in chosen[start : start + BATCH]]}
     yield {"keys": []}
+
+
+def _references_having(hsm: Administration, having: Mapping[str, str]) -> list[str]:
+    """Return the references of all users' keys with a label, id or check value; the values are in hex."""
+    label, key_id, check_value = (bytes.fromhex(having[name]) if name in having else None for name in _INDEXED)
+    find = partial(hsm.node.names.find, label=label, key_id=key_id, check_value=check_value)
+    return sorted(
+        {key_attributes.reference(named.file_name) for user in hsm.node.keyring.users for named in find(user)}
+    )
 
 
 def _digest(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:

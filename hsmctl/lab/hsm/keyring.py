@@ -102,6 +102,10 @@ class Keyring:
         """The crypto users that have a token."""
         return tuple(self._record().tokens)
 
+    def user_of_slot(self, slot: int) -> str | None:
+        """The crypto user whose token is in this slot."""
+        return next((user for user, access in self._record().tokens.items() if access.slot == slot), None)
+
     def visible(self, user: str | None) -> Iterator[HsmKey]:
         """The keys that a crypto user can see: its own, shared and public ones. All keys if None."""
         return (key for key in self._all() if key.is_visible_to(user))
@@ -220,7 +224,7 @@ class Keyring:
         owners: dict[str, tuple[str, StoredObject]] = {}
         sharers: dict[str, list[str]] = {}
         for user in self.users:
-            for name, stored in self._objects(user):
+            for name, stored in self.objects(user):
                 if _OWNER in stored.attributes:
                     sharers.setdefault(name, []).append(user)
                 elif key_attributes.is_key(stored):
@@ -228,7 +232,7 @@ class Keyring:
         for name, (owner, stored) in owners.items():
             yield HsmKey(name, owner, tuple(sharers.get(name, ())), stored)
 
-    def _objects(self, user: str) -> Iterator[tuple[str, StoredObject]]:
+    def objects(self, user: str) -> Iterator[tuple[str, StoredObject]]:
         """The objects in a user's token; files are read again only after a change."""
         token = self._tokens / user
         for name, changed in change_times(token):

@@ -40,7 +40,9 @@ from hsmctl.lab.hsm.library_calls import (
     words,
 )
 from hsmctl.lab.hsm.library_pairs import ADDED, PairValues
+from hsmctl.lab.hsm.library_search import LibrarySearch
 from hsmctl.lab.hsm.library_templates import CERTIFICATE, PRIVATE, PUBLIC, SECRET, Call, Form
+from hsmctl.lab.hsm.object_names import ObjectNames
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.token.rules.algorithms import ORDER_BYTES
 from hsmctl.token.rules.key import CURVES
@@ -102,6 +104,7 @@ class Library:
         folder: NodeFolder,
         record: NodeRecord,
         keyring: Keyring,
+        names: ObjectNames,
         others: Callable[[int], Iterable[int]],
         send_event: Callable[[Mapping[str, object]], None],
     ) -> None:
@@ -114,7 +117,9 @@ class Library:
         """Set when certificate storage changes something; no HSM logs that."""
         self._fips = record.place.mode == "FIPS"
         self._cluster = _Cluster(folder, record)
-        self._pairs = PairValues(keyring)
+        self._keyring = keyring
+        self._names = names
+        self._pairs = PairValues(keyring, names)
         self._bypassed = False
         self._slots: dict[int, int] = {}
         self._forms: dict[int, Form] = {}
@@ -135,6 +140,7 @@ class Library:
     def install(self, module: Module) -> Module:
         """Replace the functions of a loaded SoftHSM, once in a process; returns a module that calls the new ones."""
         self._softhsm = SoftHsm(module.table)
+        self._objects = LibrarySearch(self._softhsm, self._keyring, self._names)
         self._read_attributes = self._softhsm.typed("C_GetAttributeValue", 4)
         for name, function in self._functions().items():
             arity = len(signature(function).parameters)
@@ -196,6 +202,7 @@ class Library:
         for by_handle in (self._slots, self._forms, self._quorums, self._found, self._foreign, self._operations):
             by_handle.clear()
         self._generated_in.clear()
+        self._objects.forget()
         self._softhsm.call("C_Initialize", arguments)
 
     def _info(self, info: int) -> None:
@@ -248,6 +255,9 @@ class Library:
         form = self._form(session, handle)
         if form.object_class == CERTIFICATE:
             self._keep_rate(_READS, Ckr.DEVICE_ERROR)
+        slot = self._slots.get(session, 0)
+        if handle not in self._foreign.get(slot, ()):
+            self._objects.remember(slot, handle)
         fields = words(address, 3 * count)
         asked = tuple(fields[::3])
         rooms = {place: fields[3 * place + 2] for place in _added_places(form, asked)}
@@ -285,17 +295,26 @@ class Library:
         template = template_at(address, count)
         if b"" in (template.get(Cka.LABEL), template.get(Cka.ID)):  # UNCONFIRMED: reported for a label, with SDK 2
             raise Failed(Ckr.TEMPLATE_INCONSISTENT)
-        self._found[session] = self._softhsm.find(session, template)
+        self._found[session] = self._find(session, template)
         if Form.of(template).object_class in (None, PUBLIC) and template.get(Cka.TOKEN) != NO:
             foreign = self._public_keys_of_others(session, {**template, Cka.CLASS: packed(PUBLIC), Cka.TOKEN: YES})
             self._foreign.setdefault(self._slots[session], set()).update(foreign)
             self._found[session] += foreign
 
+    def _find(self, session: int, template: dict[int, bytes]) -> list[int]:
+        def check_value_of(handle: int) -> bytes | None:
+            form = self._form(session, handle)
+            if form in ADDED:
+                return self._pairs.of(self._softhsm, session, handle, form).get(Cka.CHECK_VALUE)
+            return self._softhsm.read(session, handle, Cka.CHECK_VALUE)
+
+        return self._objects.find(self._slots.get(session, -1), session, template, check_value_of)
+
     def _public_keys_of_others(self, session: int, template: dict[int, bytes]) -> list[int]:
         """Find other users' public keys, each once. All tokens have one key, so the handles work in any session."""
 
         def by_value(at: int) -> dict[object, int]:
-            handles = self._softhsm.find(at, template)
+            handles = self._find(at, template)
             return {tuple(self._softhsm.read(at, each, part) for part in _SAME_PUBLIC_KEY): each for each in handles}
 
         found = {key: each for other in self._others(self._slots[session]) for key, each in by_value(other).items()}

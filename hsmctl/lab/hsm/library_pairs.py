@@ -12,6 +12,7 @@ from hsmctl.lab.hsm.key_value import decrypted, point_of, public_check_value
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.library_calls import Cka, SoftHsm
 from hsmctl.lab.hsm.library_templates import EC, PRIVATE, PUBLIC, RSA, Form
+from hsmctl.lab.hsm.object_names import ObjectNames
 
 ADDED = {
     Form(PUBLIC, RSA): (Cka.CHECK_VALUE,),
@@ -26,8 +27,9 @@ _NAME = (Cka.LABEL, Cka.ID, Cka.EC_PARAMS)
 class PairValues:
     """The added attributes of one HSM's keys, for one request."""
 
-    def __init__(self, keyring: Keyring) -> None:
+    def __init__(self, keyring: Keyring, names: ObjectNames) -> None:
         self._keyring = keyring
+        self._names = names
         self._secrets: dict[tuple[bytes, ...], list[bytes]] = {}
         """The values of the private EC keys, by their _NAME."""
 
@@ -48,22 +50,19 @@ class PairValues:
     def _point(self, softhsm: SoftHsm, session: int, handle: int) -> bytes | None:
         name = tuple(softhsm.read(session, handle, each) or b"" for each in _NAME)
         if name not in self._secrets:
-            self._secrets = self._read_files()
-        found = self._secrets.setdefault(name, [])
+            self._secrets[name] = self._read_files(*name)
+        found = self._secrets[name]
         if len(found) > 1:  # nothing else links a handle to its file
             found = [each for each in found if handle in softhsm.find(session, {Cka.VALUE: each})]
         if found:
             return _point(name[2], found[0])
         return None
 
-    def _read_files(self) -> dict[tuple[bytes, ...], list[bytes]]:
-        found: dict[tuple[bytes, ...], list[bytes]] = {}
+    def _read_files(self, label: bytes, key_id: bytes, curve: bytes) -> list[bytes]:
         token_key = self._keyring.token_key
-        for stored in (key.stored for key in self._keyring.visible(None)):
-            if (stored.number(Cka.CLASS), stored.number(Cka.KEY_TYPE)) == (PRIVATE, EC):
-                name = tuple(decrypted(stored, each, token_key) for each in _NAME)
-                found.setdefault(name, []).append(decrypted(stored, Cka.VALUE, token_key))
-        return found
+        private_keys = (named.stored for named in self._names.namesakes(label, key_id) if named.object_class == PRIVATE)
+        on_curve = (stored for stored in private_keys if decrypted(stored, Cka.EC_PARAMS, token_key) == curve)
+        return [decrypted(stored, Cka.VALUE, token_key) for stored in on_curve]
 
 
 @lru_cache(maxsize=4096)

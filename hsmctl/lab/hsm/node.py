@@ -20,6 +20,7 @@ from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.library import Library
 from hsmctl.lab.hsm.limits import KeyLimits, check_size
 from hsmctl.lab.hsm.module_lock import ModuleLock, RestartLock
+from hsmctl.lab.hsm.object_names import ObjectNames
 from hsmctl.lab.hsm.outbox import ChangeReport, Outbox
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.softhsm import change_times, module_path, object_files, remove_object, remove_shared_copies
@@ -57,7 +58,8 @@ class Node:
         self.module = Module(str(module_path()))
         self.keyring = Keyring(folder.tokens, lambda: self.record)
         """Its keys, read from their files; use it only with the lock held."""
-        self.library = Library(folder, self.record, self.keyring, self._sessions_of_others, send_event)
+        self.names = ObjectNames(folder.tokens, self.keyring)
+        self.library = Library(folder, self.record, self.keyring, self.names, self._sessions_of_others, send_event)
         self.key_limits = KeyLimits(folder.tokens, limits(self.record.place.hsm_type))
         self.delay = 0.0
         """Seconds by which every answer is delayed."""

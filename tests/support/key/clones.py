@@ -26,13 +26,14 @@ ME = "crypto_user"
 def key(number: int, label: str, owner: str = ME, shared: str = "", **more: object) -> ReportedKey:
     reference = f"0x{number:x}"
     usual = {"object_class": "secret-key", "key_type": "aes", "check_value": reference, "coverage": "full"}
+    facts = usual | more
     return ReportedKey(
         reference=reference,
         label=label,
         owners={owner: "full"},
         shared={shared: "full"} if shared else {},
-        attributes={"key-reference": reference, "label": label, "id": "0x"},
-        **usual | more,
+        attributes={"key-reference": reference, "label": label, "id": "0x", "check-value": facts["check_value"]},
+        **facts,
     )
 
 

@@ -1,0 +1,81 @@
+"""C_FindObjects of the emulated library. Callers hold the lock of the module.
+
+Only a search of SoftHSM gives an object its handle, and that reads every object. So the object files say how many
+objects match, and SoftHSM is asked only if the handles that were used last are not all of them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Callable
+from functools import partial
+
+from hsmctl.lab.hsm.keyring import Keyring
+from hsmctl.lab.hsm.library_calls import YES, Cka, SoftHsm, packed
+from hsmctl.lab.hsm.library_templates import Form
+from hsmctl.lab.hsm.object_names import ObjectNames
+
+_INDEXED = {Cka.TOKEN, Cka.CLASS, Cka.LABEL, Cka.ID, Cka.CHECK_VALUE}
+_RECENT_HANDLES = 64
+
+
+class LibrarySearch:
+    """Finds the objects in the token of a slot."""
+
+    def __init__(self, softhsm: SoftHsm, keyring: Keyring, names: ObjectNames) -> None:
+        self._softhsm = softhsm
+        self._keyring = keyring
+        self._names = names
+        self._recent: dict[int, deque[int]] = defaultdict(partial(deque, maxlen=_RECENT_HANDLES))
+
+    def remember(self, slot: int, handle: int) -> None:
+        """Note the handle of an object in the slot's own token."""
+        self._recent[slot].append(handle)
+
+    def forget(self) -> None:
+        """Forget all handles, which a restart of the module gives out again."""
+        self._recent.clear()
+
+    def find(
+        self, slot: int, session: int, template: dict[int, bytes], check_value_of: Callable[[int], bytes | None]
+    ) -> list[int]:
+        """Return the handles of the objects with these attributes.
+
+        SoftHSM has no check values of key pairs, so `check_value_of` gives that of a handle. UNCONFIRMED: that the
+        library searches by them, as cloudhsm-cli does.
+        """
+        user = self._keyring.user_of_slot(slot)
+        if user is None or template.get(Cka.TOKEN) != YES or not template.keys() <= _INDEXED or len(template) == 1:
+            return self._softhsm.find(session, template)
+        check_value = template.get(Cka.CHECK_VALUE)
+        files = self._names.find(
+            user,
+            object_class=Form.of(template).object_class,
+            label=template.get(Cka.LABEL),
+            key_id=template.get(Cka.ID),
+            check_value=check_value,
+        )
+        if check_value is None:
+            return self._handles(slot, session, template, len(files))
+        handles = []
+        for object_class, key_id, label in {(file.object_class or 0, file.key_id, file.label) for file in files}:
+            names: dict[int, bytes] = {
+                Cka.TOKEN: YES,
+                Cka.CLASS: packed(object_class),
+                Cka.ID: key_id,
+                Cka.LABEL: label,
+            }
+            handles += self.find(slot, session, names, check_value_of)
+        return [handle for handle in handles if check_value_of(handle) == check_value]
+
+    def _handles(self, slot: int, session: int, template: dict[int, bytes], count: int) -> list[int]:
+        """Return the handles of the `count` objects that match."""
+        if not count:
+            return []
+        read = partial(self._softhsm.read, session)
+        recent = sorted(set(self._recent[slot]))
+        handles = [handle for handle in recent if all(read(handle, name) == value for name, value in template.items())]
+        if len(handles) != count:
+            handles = self._softhsm.find(session, template)
+            self._recent[slot].extend(handles)
+        return handles
