@@ -59,14 +59,16 @@ def test_addresses_of_another_time(addresses: tuple[str, ...], says: str, code: 
     made.clients.hosts["app1"] = addresses
     ran = hsmctl(made, "client", "check")
     assert (ran.code, says in ran.out) == (code, True)
-    assert f"   next: hsmctl client configure app1 --cluster {CLUSTER}\n" in ran.out
-    assert f"\nto fix all of these: hsmctl client fix app1 --cluster {CLUSTER}\n" in ran.out
+    assert ran.out.count("next: ") == 1
+    wide = hsmctl(made, "client", "check", "-o", "wide").out
+    assert f"   next: hsmctl client configure app1 --cluster {CLUSTER}\n" in wide
+    assert f"\nto fix all of these: hsmctl client fix app1 --cluster {CLUSTER}\n" in wide
 
 
 def test_the_fixes_name_the_cluster_that_was_named() -> None:
     made = world()
     made.clients.hosts["app1"] = ("10.9.9.9",)
-    lines = hsmctl(made, "client", "check", "--cluster", CLUSTER).out.splitlines()
+    lines = hsmctl(made, "client", "check", "--cluster", CLUSTER, "-o", "wide").out.splitlines()
     assert f"   next: hsmctl client configure app1 --cluster {CLUSTER}" in lines
     assert f"to fix all of these: hsmctl client fix app1 --cluster {CLUSTER}" in lines
 
@@ -107,7 +109,7 @@ def test_a_missing_address_explains_a_missing_connection() -> None:
 def test_key_operations_are_not_called_possible_on_a_host_that_cannot_connect() -> None:
     made = world()
     made.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
-    assert "Key operations are possible on app2" in hsmctl(made, "client", "check").out.splitlines()
+    assert "Key operations are possible on app2" in hsmctl(made, "client", "check", "-o", "wide").out.splitlines()
 
 
 def test_the_client_is_tried() -> None:

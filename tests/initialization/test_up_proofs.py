@@ -403,7 +403,7 @@ def test_nothing_is_bought_without_usable_hardware_roots(region: Region) -> None
 def test_the_certificate_of_an_offline_ca_is_shown_and_can_be_signed_again(region: Region) -> None:
     name = region.by_hand()
     options = region.offline()
-    assert "the cluster's certificate is issued by" in region.run(*UP, *options, "--dry-run").out
+    assert "the cluster's certificate is issued by" in region.run(*UP, *options, "--dry-run", "-o", "wide").out
     region.kill_before("initialize-cluster", *UP, *options)
     longer = certificates.root("second", world.NOW).pem
     (region.folder / "signed.pem").write_text(longer)

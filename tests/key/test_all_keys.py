@@ -134,7 +134,7 @@ def test_a_user_who_owns_keys_is_not_deleted_and_no_admin_logs_in(world, tmp_pat
 
 def test_the_deletion_of_a_user_names_the_shared_keys_that_it_loses(world, tmp_path):
     hold_keys(world, SHARED)
-    ran = run(world, tmp_path, "user delete crypto_user --dry-run")
+    ran = run(world, tmp_path, "user delete crypto_user --dry-run -o wide")
     assert "crypto_user owns no keys" in ran.out
     assert "lose 1 shared key: invoices" in ran.out + ran.err
 

@@ -48,9 +48,8 @@ def test_every_rule_is_kept_only_if_every_rule_was_checked() -> None:
     ran = hsmctl(judged(), "key", "lint")
     assert ran.code == ExitCode.OK
     assert ran.out.splitlines() == [
-        "✓ passed: KY-01, KY-02, KY-03, KY-04, KY-05, KY-06, KY-07, KY-08, KY-09, KY-10",
+        "✓ 10 rules passed",
         f"✓ No findings. Checked 5 of 5 objects as crypto_user on {HSMS[0]}",
-        "  Covers all 5 keys of crypto_user.",
     ]
 
 

@@ -66,7 +66,8 @@ def test_a_blocked_path_is_drawn_hop_by_hop_with_cause_and_fix() -> None:
     assert ran.code == ExitCode.NO
     lines = ran.out.splitlines()
     assert lines[0] == "× 1 of 3 paths blocked, 2 allowed"
-    assert "eni-c         tcp/2223 IPv4  ✓  ✓  ×" in lines
+    wide = hsmctl(World(), "net", "explain", "--from-snapshot", snapshot_file("transit-zone"), "-o", "wide")
+    assert "eni-c         tcp/2223 IPv4  ✓  ✓  ×" in wide.out.splitlines()
     [title] = [line for line in lines if line.startswith("eni-c → hsm-3   tcp/2223  IPv4")]
     assert title.endswith("× BLOCKED")
     assert len(title) == 100
@@ -104,8 +105,9 @@ def test_many_hsms_get_one_symbol_each_and_many_blocked_paths_are_counted(tmp_pa
     document = scenario("vpn-without-tunnels")
     document["hsms"] = [{**document["hsm"], "HsmId": f"hsm-{number}"} for number in range(32)]
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document))
-    assert "1 TO 32" in ran.out
-    assert " ".join(["×" * 8] * 4) in ran.out
+    wide = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document), "-o", "wide")
+    assert "1 TO 32" in wide.out
+    assert " ".join(["×" * 8] * 4) in wide.out
     assert ran.out.count("BLOCKED") == 1
     assert "   also hsm-1, hsm-2, hsm-3," in ran.out
     assert "hsm-12, and 19 more" in " ".join(ran.out.split())

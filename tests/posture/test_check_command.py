@@ -111,3 +111,33 @@ def test_a_name_from_aws_is_no_formula_in_csv():
     here.account.alarm = replace(here.account.alarm, name="=1+1")
     _, row = check(here, "-o", "csv", rules=("LG-06",)).out.splitlines()
     assert row == f"LG-06,high,{CLUSTER},kept,'=1+1 reports HsmUnhealthy,reported,"
+
+
+def neglected() -> World:
+    here = World()
+    here.account.policies["user/dev"] = (PolicyStatement(allows=True, actions=("*",)),)
+    here.account.alarm = replace(here.account.alarm, recipients=())
+    return here
+
+
+def test_without_a_rule_each_failed_rule_is_one_line() -> None:
+    here = neglected()
+    lines = check(here, rules=()).out.splitlines()
+    rules = check(here, "-o", "json", rules=()).document["data"]["rules"]
+    failed = [rule["rule"] for rule in rules if rule["outcome"] == "broken"]
+    assert [line.split()[2] for line in lines[1:] if line[0] in "×▲~"] == failed
+    assert lines[-1] == f"next: hsmctl posture check --rule {failed[0]}"
+
+
+def test_rules_that_are_unknown_for_one_reason_are_one_line_with_its_step() -> None:
+    here = World()
+    here.account.iam_error = Denied("iam denied", "no policy", Command("iam policy", "auditor", cluster=None))
+    out = check(here, rules=()).out
+    assert out.count("iam denied") == 1
+    assert out.count("next: hsmctl iam policy auditor") == 1
+
+
+def test_a_fix_of_several_commands_has_one_on_each_line() -> None:
+    fix = check(neglected(), rules=("LG-06",)).out.partition("  next: ")[2].partition("\n\n")[0].splitlines()
+    assert [line.split()[:2] for line in fix] == [["aws", "sns"], ["aws", "sns"], ["aws", "cloudwatch"]]
+    assert [line.endswith(" &&") for line in fix] == [True, True, False]

@@ -434,12 +434,15 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     )
     if not page.wide:
         rows = _merge_components(rows)
-    yield from with_next_steps(table(columns, rows, wide=page.wide, width=page.width), [row.fix for row in rows])
-    yield from dict.fromkeys(
-        "to fix all of these: " + Command("client fix", row.host, cluster=document.cluster_id)
-        for row in rows
-        if _is_covered_by_fix(row.fix)
-    )
+    steps = [row.fix for row in rows]
+    fixable_hosts = [row.host for row in rows if _is_covered_by_fix(row.fix)]
+    has_common_step = len(fixable_hosts) > 1 or (page.wide and bool(fixable_hosts))
+    if has_common_step and not page.wide:
+        steps = [None if _is_covered_by_fix(step) else step for step in steps]
+    yield from with_next_steps(table(columns, rows, wide=page.wide, width=page.width), steps)
+    if has_common_step:
+        label = "to fix all of these: " if page.wide else "next: "
+        yield label + Command("client fix", *dict.fromkeys(fixable_hosts), cluster=document.cluster_id)
     if not document.cluster_id:
         return
     read_hosts = dict.fromkeys(row.host for row in document.findings if row.what != "reached")
@@ -452,7 +455,10 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
         names = ", ".join(untested_hosts)
         yield f"Skipped the connection test on {names} (needs cloudhsm-cli and an initialized, ACTIVE HSM)"
     failing_hosts = {row.host for row in document.findings if row.level == FindingLevel.BAD}
-    yield from _key_operations_lines([result for result in document.key_operations if result.host not in failing_hosts])
+    key_operations = [result for result in document.key_operations if result.host not in failing_hosts]
+    if failing_hosts and not page.wide:
+        key_operations = [result for result in key_operations if not result.possible]
+    yield from _key_operations_lines(key_operations)
     if document.sync_check:
         yield document.sync_check
 

@@ -113,7 +113,7 @@ def _vault(values: GuideValues) -> Iterator[GuideStep]:
     )
     yield GuideStep(
         "Add the seal. CloudHSM needs read/write sessions, and AES-CBC because it makes its own IV for AES-GCM:",
-        ('seal "pkcs11" {', *(f'  {name} = "{value}"' for name, value in seal.items()), "}"),
+        ('seal "pkcs11" {', *(f'  {name} = "' + value + '"' for name, value in seal.items()), "}"),
     )
     yield GuideStep(
         "Put the PIN into an EnvironmentFile of the service, with owner root and mode 0600:",

@@ -6,7 +6,8 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 
 import click
 
@@ -207,11 +208,13 @@ def _rule_row(judged: RuleResult, verdict: LintResult) -> RuleRow:
     )
 
 
-def _lint_lines(document: KeyLint, page: Page) -> Iterator[str]:
+def _lint_lines(document: KeyLint, page: Page, *, names_rules: bool = False) -> Iterator[str]:
+    """Yield the result. The reasons of rules, and those that passed, are shown if it is wide or `names_rules`."""
+    explains = page.wide or names_rules
     for rule in document.rules:
         broken = [row for row in document.findings if row.rule == rule.rule]
         if broken:
-            yield from _violation_lines(rule, broken, document.user.lower(), page)
+            yield from _violation_lines(rule, broken, document.user.lower(), page, explains=explains)
             yield ""
     for unjudged in (row for row in document.unjudged if row.examples):
         says = f"{unjudged.rule} could not be checked for {counted(unjudged.keys, 'key')}: {unjudged.why}"
@@ -227,17 +230,21 @@ def _lint_lines(document: KeyLint, page: Page) -> Iterator[str]:
     for row in document.waived:
         yield from wrapped("–", f"{row.rule} waived ({row.waiver}): {row.says}".split(), page.width, 2)
     passed = [rule.rule for rule in document.rules if rule.outcome == "kept"]
-    if passed:
+    if passed and explains:
         yield f"{Mark.REPORTED.glyph} passed: {', '.join(passed)}"
+    elif passed:
+        yield f"{Mark.REPORTED.glyph} {counted(len(passed), 'rule')} passed"
     for rule in document.rules:
         if rule.why_not:
             yield from wrapped("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
     yield from wrapped(_mark(document).glyph, _summary(document).split(), page.width, 2)
-    if document.key_scope and not unlisted:
+    if document.key_scope and not unlisted and (explains or not document.key_scope.complete):
         yield from wrapped(" ", document.key_scope.line.split(), page.width, 2)
 
 
-def _violation_lines(rule: RuleRow, broken: Sequence[LintRow], user: str, page: Page) -> Iterator[str]:
+def _violation_lines(
+    rule: RuleRow, broken: Sequence[LintRow], user: str, page: Page, *, explains: bool
+) -> Iterator[str]:
     """Yield one rule with the keys that violate it, grouped by violation and by owners other than `user`."""
     yield f"{Severity(rule.severity).mark.glyph} {rule.rule} {rule.severity}: {rule.says}"
     rows_by_violation: dict[tuple[str, str], list[LintRow]] = defaultdict(list)
@@ -246,7 +253,8 @@ def _violation_lines(rule: RuleRow, broken: Sequence[LintRow], user: str, page: 
         rows_by_violation[row.saw, other_owner].append(row)
     for (saw, owner), rows in rows_by_violation.items():
         yield from wrapped(" ", _violation_words(saw, owner, rows, page), page.width, 2)
-    yield from wrapped("  why", f"{broken[0].why} ({broken[0].basis})".split(), page.width, 8)
+    if explains:
+        yield from wrapped("  why", f"{broken[0].why} ({broken[0].basis})".split(), page.width, 8)
     for step in dict.fromkeys(_shared_step(rule, owner, rows) for (_, owner), rows in rows_by_violation.items()):
         yield from _step_lines(step)
     for stops in dict.fromkeys(row.fix_stops for row in broken):
@@ -443,8 +451,9 @@ def lint_keys(
     on = ""
     if token_count > 1 and not listing.replica.cluster_id:
         on = listing.replica.name
+    view = replace(LINT, lines=partial(_lint_lines, names_rules=bool(rules)))
     return session.show(
-        LINT, lint_document(listing, verdict, on), code=_exit_code(verdict), warnings=verdict.waiver_warnings
+        view, lint_document(listing, verdict, on), code=_exit_code(verdict), warnings=verdict.waiver_warnings
     )
 
 

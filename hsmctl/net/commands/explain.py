@@ -129,8 +129,9 @@ def _lines(document: NetExplained, page: Page) -> Iterator[str]:
         yield from remarks(document.pairs, page.width)
         return
     yield f"{NetVerdict(document.verdict).mark.glyph} {document.says}"
-    yield ""
-    yield from matrix(document.pairs, page)
+    if page.wide or len(_group_by_cause(_not_reachable(document.pairs))) > 1:
+        yield ""
+        yield from matrix(document.pairs, page)
     if page.wide:
         printed_fixes: set[str] = set()
         for row in document.pairs:

@@ -144,16 +144,20 @@ def _hand_over(finding: NetFinding) -> str | None:
 def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:
     """Draw the first pair with its path, give the causes of all, and list the other pairs.
 
-    Only `wide` shows full ids, consequences and remarks. A fix is printed once and then added to `printed_fixes`,
-    because AWS refuses most commands the second time.
+    Only `wide` shows full ids, a direction without findings, consequences, remarks and a second way to fix it.
+    A fix is printed once and then added to `printed_fixes`, because AWS refuses most commands the second time.
     """
     row = rows[0]
     columns = width or USUAL_WIDTH
     title = f"{row.called} → {row.hsm}   tcp/{row.port}  IPv{row.family}"
     verdict = f"{NetVerdict(row.verdict).mark.glyph} {NetVerdict(row.verdict).untested_word.upper()}"
     yield f"{title}{' ' * max(3, columns - display_width(title) - display_width(verdict))}{verdict}"
-    yield from _path("request", row, row.there, columns, wide=wide)
-    yield from _path("reply", row, row.back, columns, wide=wide)
+    directions = {"request": row.there, "reply": row.back}
+    with_findings = {name: hops for name, hops in directions.items() if any(hop.codes for hop in hops)}
+    if with_findings and not wide:
+        directions = with_findings
+    for name, hops in directions.items():
+        yield from _path(name, row, hops, columns, wide=wide)
     deciding = row.deciding
     others = [finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _REMARKS)]
     shown = deciding if wide else row.causes
@@ -161,7 +165,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
         if all(cause.fix != earlier.fix for earlier in shown):
             shown.append(cause)
     for finding in (*shown, *others):
-        yield from _finding(finding, columns, printed_fixes)
+        yield from _finding(finding, columns, printed_fixes, wide=wide)
     if rows[1:]:
         yield from wrapped("   also", _similar_pairs(row, rows[1:]), columns, indent=8)
 
@@ -224,7 +228,7 @@ def _similar_pairs(drawn_row: PairRow, rows: Sequence[PairRow]) -> Iterator[str]
         yield f"and {len(rows) - _MAX_SIMILAR:,} more"
 
 
-def _finding(finding: NetFindingRow, columns: int, printed_fixes: set[str]) -> Iterator[str]:
+def _finding(finding: NetFindingRow, columns: int, printed_fixes: set[str], *, wide: bool) -> Iterator[str]:
     heading = finding.code
     if finding.cause_of:
         heading += f" (causes {finding.cause_of})"
@@ -241,6 +245,8 @@ def _finding(finding: NetFindingRow, columns: int, printed_fixes: set[str]) -> I
         yield f"   {finding.caution}"
     if finding.plan:
         yield from advice_lines("   next: ", finding.plan)
+        if not wide:
+            return
         yield "   Or with the AWS CLI."
     yield from advice_lines("   next: ", finding.fix)
     if finding.account:

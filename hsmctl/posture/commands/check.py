@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import click
 
-from hsmctl.base.command import advice_lines, commands_in
+from hsmctl.base.command import Advice, Command, advice_lines, commands_in, parts_of
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Severity
@@ -27,6 +28,11 @@ from hsmctl.posture.rules.observation import Observation, PostureOutcome
 
 _NAMED = 10
 """Maximum number of observations listed for one rule; `-o wide` lists all."""
+_LONGEST_IN_LIST = 90
+"""The most characters of an observation in the list of rules."""
+_DETAILS = re.compile(r"; |: (?=\w+:)")
+"""What begins a remark, or a list of IAM actions."""
+_CHAINED = re.compile(r"(?<= &&) |(?<= \|\|) ")
 
 
 def document(report: PostureReport) -> PostureShown:
@@ -89,7 +95,61 @@ def _observation(seen: Observation) -> PostureObservationRow:
     )
 
 
-def _lines(shown: PostureShown, page: Page) -> Iterator[str]:
+def _list_lines(shown: PostureShown, page: Page) -> Iterator[str]:
+    """Yield a line for each rule that needs attention; a wide page explains them."""
+    if page.wide:
+        yield from _explained_lines(shown, page)
+        return
+    yield from _heading_lines(shown, page)
+    failed = [row for row in shown.rules if row.outcome == PostureOutcome.BROKEN]
+    for row in failed:
+        yield f"{_mark(row).glyph} {row.severity:<8}  {row.rule}  " + _in_brief(row) + _place(row, shown, page)
+    unknown = [row for row in shown.rules if row.outcome == PostureOutcome.UNKNOWN]
+    yield from _unknown_lines(unknown, shown, page)
+    if first := next(iter((*failed, *unknown)), None):
+        cluster = first.scope if len(shown.clusters) > 1 and first.scope in shown.clusters else None
+        explain = Command("posture check", cluster=cluster, options={"--rule": first.rule}, repeats=cluster is None)
+        yield "To see why a rule matters, and its fix:"
+        yield "next: " + explain
+
+
+def _open_observations(row: PostureRuleRow) -> list[PostureObservationRow]:
+    return [observation for observation in row.observations if observation.outcome == row.outcome]
+
+
+def _in_brief(row: PostureRuleRow) -> str:
+    """Say what was seen first, without a long list of details."""
+    first, *others = dict.fromkeys(observation.says for observation in _open_observations(row))
+    if len(first) > _LONGEST_IN_LIST:
+        first = _DETAILS.split(first)[0]
+    if len(first) > _LONGEST_IN_LIST or commands_in(first):
+        return row.says
+    if others:
+        return first + f", and {len(others)} more"
+    return first
+
+
+def _unknown_lines(rows: Sequence[PostureRuleRow], shown: PostureShown, page: Page) -> Iterator[str]:
+    """Yield each reason why rules could not be checked once, with these rules and its next step."""
+    rules_by_reason: dict[tuple[str, str], list[str]] = {}
+    for row in rows:
+        first = _open_observations(row)[0]
+        reason = first.says + _place(row, shown, page)
+        rules_by_reason.setdefault((reason, first.fix or ""), []).append(row.rule)
+    for (reason, fix), rules in rules_by_reason.items():
+        yield f"{Mark.UNREADABLE.glyph} {'unknown':<8}  {', '.join(rules)}  " + reason
+        if fix:
+            yield from advice_lines("  next: ", fix)
+
+
+def _place(row: PostureRuleRow, shown: PostureShown, page: Page) -> str:
+    """Name the rule's cluster, if there are several."""
+    if len(shown.clusters) > 1 and row.scope in shown.clusters:
+        return f" [{page.clusters.short(row.scope)}]"
+    return ""
+
+
+def _heading_lines(shown: PostureShown, page: Page) -> Iterator[str]:
     worst = shown.rules[0] if shown.rules else None
     yield from wrapped(_mark(worst).glyph if worst else "–", shown.says.split(), page.width, 2)
     yield f"  account {shown.account}, {shown.region}: {_names(shown) or 'no cluster'}"
@@ -98,8 +158,13 @@ def _lines(shown: PostureShown, page: Page) -> Iterator[str]:
             yield from wrapped(" ", scope.line.split(), page.width, 2)
         elif page.wide or not scope.complete:
             yield from wrapped(" ", f"{page.clusters.short(cluster_id)}: {scope.line}".split(), page.width, 2)
-    told = [row for row in shown.rules if row.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)]
-    for row in told:
+
+
+def _explained_lines(shown: PostureShown, page: Page) -> Iterator[str]:
+    """Yield each rule that needs attention with its reasons and commands, and then the others."""
+    yield from _heading_lines(shown, page)
+    open_rows = [row for row in shown.rules if row.outcome in (PostureOutcome.BROKEN, PostureOutcome.UNKNOWN)]
+    for row in open_rows:
         yield ""
         yield from _rule_lines(row, shown, page)
     yield ""
@@ -118,10 +183,10 @@ def _names(shown: PostureShown) -> str:
 
 def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterator[str]:
     """Describe a rule that needs attention: what was seen, why it matters, and the next commands."""
-    where = f" [{page.clusters.short(row.scope)}]" if len(shown.clusters) > 1 and row.scope in shown.clusters else ""
+    where = _place(row, shown, page)
     word = row.severity if row.outcome == PostureOutcome.BROKEN else row.outcome
     yield from wrapped(_mark(row).glyph, f"{row.rule} {word}: {row.says}{where}".split(), page.width, 2)
-    seen = [each for each in row.observations if each.outcome == row.outcome]
+    seen = _open_observations(row)
     listed = seen if page.wide else seen[:_NAMED]
     for says in dict.fromkeys(observation.says for observation in listed):
         words = [says] if commands_in(says) else says.split()  # a command is never wrapped
@@ -133,7 +198,23 @@ def _rule_lines(row: PostureRuleRow, shown: PostureShown, page: Page) -> Iterato
     if row.outcome == PostureOutcome.BROKEN:
         yield from wrapped("  why", f"{row.why} ({row.basis})".split(), page.width, 8)
     for fix in dict.fromkeys(observation.fix for observation in listed if observation.fix):
-        yield from advice_lines("  next: ", fix)
+        for line in advice_lines("  next: ", fix):
+            yield from _one_command_a_line(line)
+
+
+def _one_command_a_line(line: str) -> Iterator[str]:
+    """Break a line after each `&&` and `||` between commands, where a shell goes on reading."""
+    current = ""
+    for part in parts_of(line):
+        if isinstance(part, Advice):
+            current += part
+            continue
+        ending, *beginnings = _CHAINED.split(part)
+        current += ending
+        for beginning in beginnings:
+            yield current
+            current = " " * len("  next: ") + beginning
+    yield current
 
 
 def _evidence(row: PostureRuleRow) -> str:
@@ -171,7 +252,7 @@ def _check(shown: PostureShown) -> Check:
 VIEW: View[PostureShown] = View(
     schema="posture.check@1",
     document=PostureShown,
-    lines=_lines,
+    lines=_list_lines,
     names=lambda shown: dict.fromkeys(row.rule for row in shown.rules if row.outcome == PostureOutcome.BROKEN),
     items=lambda shown: shown.rules,
     check=_check,
@@ -210,7 +291,7 @@ def posture_checks(session: Session) -> PostureChecks:
     metavar="RULE",
     multiple=True,
     type=click.Choice(list(EVERY_RULE)),
-    help="Check only this rule, such as NW-01. Can be repeated.",
+    help="Check only this rule, such as NW-01, and show its reasons and fix. Can be repeated.",
 )
 @posture_timeout
 def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], deadline: float) -> int:
@@ -226,6 +307,8 @@ def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], d
     report = posture_checks(session).check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
     shown = document(report)
     view = replace(VIEW, exports={Format.CSV: _csv, Format.OCSF: ocsf})
+    if rules:
+        view = replace(view, lines=_explained_lines)
     return session.show(view, shown, region=shown.region, code=shown.exit, warnings=report.waiver_warnings)
 
 

@@ -310,7 +310,7 @@ def test_counts_that_change_quickly_say_what_they_can_miss(world):
         hsm_id: [500.0 + 10 * minute - index for minute in range(60)] for index, hsm_id in enumerate(HSMS)
     }
     assert (check(world), status(world)) == ((ExitCode.OK, []), [])
-    for command in (("sync", "check"), ("status", "-o", "json")):
+    for command in (("sync", "check", "-o", "wide"), ("status", "-o", "json")):
         assert "can miss a gap of fewer than 19 keys" in hsmctl(world, *command, context=CONTEXT).out
 
 
