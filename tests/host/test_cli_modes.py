@@ -313,6 +313,13 @@ def test_an_error_after_the_login_is_no_refusal(broken, message):
     assert broken.refused == []
 
 
+def test_a_connection_that_fails_at_the_login_is_no_refusal(broken):
+    broken.failure = lambda _: 'Error: "an unknown wording"' if broken.logins else None
+    with broken.console() as console, pytest.raises(Unreachable), console.login(ALICE, Role.CRYPTO_USER):
+        pass
+    assert broken.refused == []
+
+
 def test_a_password_that_changes_between_commands_is_sent_only_once_more(broken):
     with broken.console() as console, console.login(ALICE, Role.CRYPTO_USER) as session:
         broken.password = "another"
@@ -346,7 +353,7 @@ def test_a_printed_password_reaches_neither_error_nor_listener(broken):
     ):
         pass
     assert PASSWORD not in str(caught.value)
-    assert exchanges[-1].printed == 'Error: "bad PIN alice:***"'
+    assert exchanges[-2].printed == 'Error: "bad PIN alice:***"'
 
 
 def test_one_hsm_is_refused_at_once_without_a_login(broken):

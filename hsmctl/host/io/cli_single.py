@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.cli_answers import CliAnswer, CliExchange, CliListener, answer, command_name, without_password
 from hsmctl.host.io.cli_prompt import check_program_ran
@@ -88,6 +88,9 @@ class SingleCommands:
         except Conflict as error:
             if _NO_MATCH not in error.why:
                 raise
+        except DeviceError:
+            self._check_connects(cluster_option, deadline)
+            raise
         self.logins[cluster_id] = (login, role)
 
     def ask(self, line: str, deadline: float) -> CliAnswer:
@@ -116,6 +119,13 @@ class SingleCommands:
     def ask_without_login(self, line: str, deadline: float) -> CliAnswer:
         """Run a command that needs no login; raises as `ask` does."""
         return self._ask(line, self._cluster_option, {}, deadline)
+
+    def _check_connects(self, cluster_option: tuple[str, ...], deadline: float) -> None:
+        """Raise Unreachable if a command fails without a login too: then an unknown message is not about the PIN."""
+        try:
+            self._ask("cluster hsm-info", cluster_option, {}, deadline)
+        except DeviceError as error:
+            raise Unreachable(error.what, error.why, error.hint) from error
 
     def _ask(
         self, line: str, cluster_option: tuple[str, ...], logins: Mapping[str, tuple[Login, Role]], deadline: float
