@@ -34,10 +34,11 @@ from hsmctl.key.key_pairs import (
     token_fingerprint,
 )
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch, pair_of
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import CertificateFacts, Imported, Subject
 from hsmctl.token.rules.key_name import KeyName, label_naming
-from hsmctl.token.rules.key_pairs import group_of, group_pairs
+from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
@@ -314,7 +315,9 @@ def _read_certificate(token: Token, key: Key, private_fingerprints: Callable[[],
 
 def _private_fingerprints(token: Token) -> set[bytes]:
     """Return the fingerprints of the public keys whose private keys are on the token."""
-    groups = group_pairs(token.inventory().keys)
+    search = KeySearch.on(token)
+    search.find_halves()
+    groups = group_pairs(search.keys)
     pairs = (group for group in groups if group.key.identity.object_class is ObjectClass.PRIVATE)
     return {fingerprint for pair in pairs for fingerprint in public_fingerprints(pair)}
 
@@ -324,9 +327,8 @@ def _certificates_of(token: Token, key: Key) -> list[Key]:
     named = [other for other in named_alike(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE]
     if named:
         return named
-    keys = token.inventory().keys
-    fingerprints = public_fingerprints(group_of(key, keys))
-    certificates = (other for other in keys if other.identity.object_class is ObjectClass.CERTIFICATE)
+    fingerprints = public_fingerprints(pair_of(token, key))
+    certificates = token.objects.find({"class": 1})
     return [other for other in certificates if token_fingerprint(shown_public_key(token, other)) in fingerprints]
 
 

@@ -136,8 +136,8 @@ class KeySearch:
         if self._find({use: True}, known + 1) is None:
             self.list_all()
 
-    def find_halves(self, key_type: str) -> None:
-        """Add all private and public keys of a type."""
+    def find_halves(self, key_type: str = "") -> None:
+        """Add all private and public keys, or those of one type."""
         of_type = {}
         if key_type in _SEARCHABLE_TYPES:
             of_type["key_type"] = _SEARCHABLE_TYPES[key_type]

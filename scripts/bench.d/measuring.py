@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 ROOT = Path(__file__).resolve().parents[2]
 HSMCTL, PYTHON = (str(ROOT / ".venv" / "bin" / name) for name in ("hsmctl", "python"))
 IMPORT_CLICK = (PYTHON, "-c", "import click")
+SEED_KEYS_FOR_10_000 = 8346
+"""A pair counts as two keys."""
 sys.stdout.reconfigure(line_buffering=True)
 
 
@@ -64,13 +66,38 @@ class ScratchLab:
     def __init__(self, folder: Path) -> None:
         self.folder, self.home = folder, folder / "lab"
         self.env = {"HSMCTL_LAB_HOME": str(self.home), "HSMCTL_STATE_HOME": f"{folder}/state", "HSMCTL_CONTEXT": "lab"}
+        self.clusters: list[str] = []
 
     def up(self, **options: int | str) -> Cost:
         """The cost of `lab up`, with the memory of all HSMs."""
         cost = self.run("lab", "up", *(f"--{name.replace('_', '-')}={value}" for name, value in options.items()))
         status = self.data("lab", "status")
         self.env |= status["env"]
+        self.clusters = status["clusters"]
         return cost._replace(mib=sum(node["pss_kib"] for node in status["nodes"]) / 1024)
+
+    def use_ordinary_context(self) -> None:
+        """From now on, reach the lab as AWS: with a credential helper, and through the client host."""
+        (self.folder / "config.toml").write_text(self.output("lab", "context", "prod"))
+        (self.folder / "aws").write_text(self.output("lab", "context", "prod", "--aws-profile"))
+        self.env = {
+            "HSMCTL_LAB_HOME": str(self.home),
+            "HSMCTL_STATE_HOME": self.env["HSMCTL_STATE_HOME"],
+            "HSMCTL_CONFIG": str(self.folder / "config.toml"),
+            "HSMCTL_CONTEXT": "prod",
+            "AWS_CONFIG_FILE": str(self.folder / "aws"),
+            "AWS_ENDPOINT_URL": self.env["AWS_ENDPOINT_URL"],
+            "AWS_EC2_METADATA_DISABLED": "true",
+        }
+
+    def slow_down(self, factor: str) -> None:
+        """Give the lab the delays of a slow account, multiplied by a factor."""
+        self.output("lab", "up", "--slow-factor", factor)
+
+    def fresh_runner(self) -> dict[str, str]:
+        """The environment of a machine that has the configuration, but an empty home and no state."""
+        home = tempfile.mkdtemp(dir=self.folder)
+        return {**self.env, "HOME": home, "HSMCTL_STATE_HOME": f"{home}/state"}
 
     def run(self, *words: str) -> Cost:
         """The cost of a command of hsmctl, with the CPU time of the supervisor and the HSMs."""
