@@ -21,7 +21,7 @@ from hsmctl.cluster.approvals import ApprovalRequest, Approvals, fingerprint, re
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.approval import AdminAccess, Approval, SigningKey
 from hsmctl.host.rules.quorum import QuorumTopic, approvers
-from hsmctl.host.rules.user import HsmUser, Role, check_may_log_in, find
+from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role, check_may_log_in, find
 from hsmctl.password.passwords import Passwords
 from hsmctl.token.login import Login
 from hsmctl.token.rules.pkcs11_uri import SCHEME
@@ -171,6 +171,11 @@ class Admins(Service):
             return ""
         return fingerprint(public_key)
 
+    def default_access(self, cluster_id: str, host: str = "", admin: str = ADMIN_NAME) -> AdminAccess:
+        """Return the access of a command without --admin-key: with the key that the context names, if any."""
+        admin_key = self.connection.context_of(cluster_id).admin_keys.get(admin.lower(), "")
+        return AdminAccess(cluster_id=cluster_id, host=host, admin=admin, admin_key=admin_key)
+
     def key_setting(self, cluster: Cluster, name: str, place: str) -> NewSettings:
         """Return the setting that says where a user's key for MFA and approvals is."""
         section = section_if_needed(self.context, cluster, self.account)
@@ -182,9 +187,9 @@ class Admins(Service):
 
     def _read_mfa_key(self, access: AdminAccess) -> None:
         with self.connection.console.open(access.cluster_id, access.host) as console:
-            self._mfa_key(access, console)
+            self.mfa_key(access, console)
 
-    def _mfa_key(self, access: AdminAccess, console: CliConsole) -> SigningKey | None:
+    def mfa_key(self, access: AdminAccess, console: CliConsole) -> SigningKey | None:
         """Open the admin's key if the login needs it. An approver without MFA has a key too, but logs in without it."""
         if access.admin_key and find(console.users(), access.admin).mfa:
             return self.signing_key(access.admin_key)
@@ -194,7 +199,7 @@ class Admins(Service):
     def _session(self, console: CliConsole, access: AdminAccess, login: Login, role: Role) -> Iterator[CliSession]:
         """Log in, and say how to name the key if MFA is required."""
         try:
-            with console.login(login, role, self._mfa_key(access, console)) as session:
+            with console.login(login, role, self.mfa_key(access, console)) as session:
                 yield session
         except MfaRequired as error:
             raise Denied(error.what, error.why, self._key_advice(access)) from error

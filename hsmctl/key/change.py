@@ -56,7 +56,7 @@ from hsmctl.key.rules.change_steps import (
     value_as_text,
 )
 from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
-from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.lint_rules import TRUST_WRAPPING_KEY, Doubt
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.key.rules.share_checks import owner_checks
@@ -263,6 +263,7 @@ class KeyChange(Service):
         warnings = (
             _lost_uses_warning(settings),
             _irreversible_warning(wanted),
+            _no_trusted_key_warning(wanted, keys) if replica.cluster_id else "",
             _old_id_warning(wanted, chosen, keys),
             _shared_label_warning(wanted, chosen, keys),
             _unchanged_halves(unchanged_halves, "not changed"),
@@ -657,6 +658,13 @@ def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
     if final:
         return f"setting {_as_text(final)} cannot be undone"
     return ""
+
+
+def _no_trusted_key_warning(wanted: Mapping[str, bool | bytes], keys: Sequence[Key]) -> str:
+    """Return a warning if a key is to need a trusted wrapping key, and the cluster has none."""
+    if wanted.get("wrap_with_trusted") is not True or any("trusted" in key.attributes | key.unknown for key in keys):
+        return ""
+    return "no wrapping key is trusted yet; to mark one: " + TRUST_WRAPPING_KEY
 
 
 def _old_id_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], keys: Sequence[Key]) -> str:

@@ -26,8 +26,10 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess, SigningKey
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
+from hsmctl.key.admins import Admins
 from hsmctl.key.key_problems import KeyProblems
 from hsmctl.key.labels import keys_with_labels
 from hsmctl.key.reported_search import ReportedSource
@@ -134,7 +136,9 @@ class KeyReplication(Service):
         preconditions += self._label_failures(route, keys, source, tuple(clone.keys.values()))
         preconditions += rules.check_users(needed, source, clone)
         if users or foreign_keys:
-            preconditions += [rules.check_admin(route.admin, content) for content in (source, clone)]
+            for content in (source, clone):
+                has_key = bool(self._admin_access(route, content.cluster_id).admin_key)
+                preconditions.append(rules.check_admin(route.admin, content, has_key=has_key))
         if lacking:
             title = f"replicate {counted(len(keys), 'key')} to {route.clone}"
         else:
@@ -183,7 +187,10 @@ class KeyReplication(Service):
         login_to = self._admin_login if route.admin else self._login
 
         def log_in(cluster_id: str) -> None:
-            with self._console(route, cluster_id) as console, console.login(login_to(route, cluster_id), role):
+            with (
+                self._console(route, cluster_id) as console,
+                console.login(login_to(route, cluster_id), role, self._mfa_key(route, cluster_id, console)),
+            ):
                 pass
 
         for cluster_id in (route.source, route.clone):
@@ -281,10 +288,17 @@ class KeyReplication(Service):
         with (
             self._console(route, route.source) as source,
             self._console(route, route.clone) as clone,
-            source.login(source_login, role) as session,
+            source.login(source_login, role, self._mfa_key(route, route.source, source)) as session,
         ):
-            clone.join(session, clone_login, role)
+            clone.join(session, clone_login, role, self._mfa_key(route, route.clone, clone))
             yield session
+
+    def _admin_access(self, route: Replication, cluster_id: str) -> AdminAccess:
+        return self.use(Admins).default_access(cluster_id, route.host, route.admin)
+
+    def _mfa_key(self, route: Replication, cluster_id: str, console: CliConsole) -> SigningKey | None:
+        """Return the key for the login to one cluster; None for the crypto user, and for an admin without MFA."""
+        return self.use(Admins).mfa_key(self._admin_access(route, cluster_id), console)
 
     def _admin_login(self, route: Replication, cluster_id: str) -> Login:
         """Return the admin's login. The password is typed, unless the context keeps one for each cluster."""

@@ -287,10 +287,10 @@ class CliConsole:
                 with suppress(Denied):
                     self._record_late_refusal(login)
 
-    def join(self, session: CliSession, login: Login, role: Role) -> None:
+    def join(self, session: CliSession, login: Login, role: Role, factor: SigningKey | None = None) -> None:
         """Log a session of another cluster in to this one too, as replication needs; raises the errors of `login`."""
-        self._check_user(login, role, None)
-        self._log_in(session, login, self.host, role, joining=True)
+        self._check_user(login, role, factor)
+        self._log_in(session, login, self.host, role, factor, joining=True)
 
     @contextmanager
     def without_availability_check(self) -> Iterator[CliConsole]:

@@ -17,6 +17,7 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.uses import absolute
+from hsmctl.cli.admin_options import AdminOptions, admin_key_option
 from hsmctl.cli.change import ChangeOptions, changes, completed, run_change, run_with_progress
 from hsmctl.cli.change_view import CHANGE
 from hsmctl.cli.key_tokens import token_or_cluster, use_only_host
@@ -25,6 +26,7 @@ from hsmctl.cli.session import Session, named
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.backups import Backups
 from hsmctl.host.bundle_file import BUNDLE
+from hsmctl.host.rules.key_place import planned_key
 from hsmctl.host.rules.serving import NotServed
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
 from hsmctl.key.change import ChangeScope, ChooseKeys, KeyChange
@@ -36,6 +38,7 @@ from hsmctl.key.rotation import KeyRotation
 from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.key.rules.share_checks import SharingWanted
 from hsmctl.key.share import KeyShare
+from hsmctl.key.trust import TRUSTED, KeyTrust
 from hsmctl.token.replicas import as_crypto_user
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose
@@ -176,11 +179,21 @@ def enable_keys(
     )
 
 
-@verb("set", "hsmctl key set data-2027 extractable=false", "hsmctl key set jars id=0a01 --pair", rare=True)
+@verb(
+    "set",
+    "hsmctl key set data-2027 extractable=false",
+    "hsmctl key set jars id=0a01 --pair",
+    "hsmctl key set archive-kek trusted=true",
+    rare=True,
+)
 @click.argument("key", type=Completed("key"))
 @click.argument("attributes", nargs=-1, required=True, metavar="NAME=VALUE...")
 @_pair_option
 @_bundle_option
+@click.option(
+    "--admin", cls=Rare, metavar="NAME", default=ADMIN_NAME, show_default=True, help="Admin who sets trusted."
+)
+@admin_key_option
 @changes
 @with_token_options
 def set_attributes(
@@ -190,16 +203,18 @@ def set_attributes(
     key: str,
     attributes: tuple[str, ...],
     bundle: str,
+    admin: str,
+    admin_key: str,
     *,
     pair: bool,
 ) -> int:
     """Change attributes of one key: NAME=true, NAME=false, or id=HEX.
 
-    For a cluster this uses cloudhsm-cli on a client host.
+    For a cluster this uses cloudhsm-cli on a client host. There an admin sets trusted, and the owner all others.
     """
     selection = _choose_keys(choice, (key,), "", pair=pair)
     id_words = [word for word in attributes if word.lower().startswith(("id=", "cka_id="))]
-    settings = parse_attributes(word for word in attributes if word not in id_words)
+    settings = parse_attributes((word for word in attributes if word not in id_words), also_settable=(TRUSTED,))
     if pair and any("." in name for name in settings):
         raise UsageError(
             "--pair does not take the prefixes public. and private.",
@@ -218,15 +233,24 @@ def set_attributes(
     wanted: dict[str, bool | bytes] = {attribute.rpartition(".")[2]: value for attribute, value in settings.items()}
     if id_words:
         wanted["id"] = _new_id(id_words[-1])
-    return run_change(
-        session,
-        options,
-        lambda: selection.with_warnings(
-            session.connection.use(KeyChange).plan_set(
-                _scope(choice, selection.names, bundle), selection.pick, wanted, seconds=choice.seconds
-            )
-        ),
-    )
+
+    def plan() -> Plan:
+        connection = session.connection
+        scope = _scope(choice, selection.names, bundle)
+        cluster_id = scope.replicas[0].cluster_id
+        if TRUSTED not in wanted or not cluster_id:
+            return connection.use(KeyChange).plan_set(scope, selection.pick, wanted, seconds=choice.seconds)
+        if len(wanted) > 1 or pair:
+            why = "an admin sets it for one key, and the owner sets all other attributes"
+            raise UsageError("trusted cannot be combined with other attributes or --pair", why, "run key set twice")
+        reach = AdminOptions(cluster=cluster_id, client=None, admin=admin, admin_key=planned_key(admin_key), bundle="")
+        access = reach.access(session, cluster_id, connection.console.speaker(cluster_id))
+        is_trusted = bool(wanted[TRUSTED])
+        return connection.use(KeyTrust).plan(
+            scope, selection.pick, access, is_trusted=is_trusted, seconds=choice.seconds
+        )
+
+    return run_change(session, options, lambda: selection.with_warnings(plan()))
 
 
 @verb("rename", "hsmctl key rename tls tls-2026", rare=True)

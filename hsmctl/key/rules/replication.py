@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, ClusterState, next_command
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.settings.hints import FILE, config_set
 from hsmctl.base.text_format import brief, printable
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
@@ -217,15 +218,17 @@ def _in_region(content: ClusterContent, source: ClusterContent) -> dict[str, str
     return {"--region": content.cluster.region}
 
 
-def check_admin(name: str, content: ClusterContent) -> Precondition:
-    """Whether the admin can log in with a password alone."""
+def check_admin(name: str, content: ClusterContent, *, has_key: bool = False) -> Precondition:
+    """Check that the admin can log in; `has_key` is whether the context names a key for MFA."""
     admin = content.users.get(name)
+    fix = "choose another admin with --admin NAME"
     if admin is None or admin.role != Role.ADMIN:
         why = "there is no such admin"
     elif admin.problems:
         why = admin.problems
-    elif admin.mfa:
-        why = "it uses MFA, which --replicate does not support"
+    elif admin.mfa and not has_key:
+        why = "it uses MFA, and the context does not name its key"
+        fix = config_set({f"admin_keys.{name}": FILE})
     else:
         why = ""
     what = f"{name} can log in to {content.cluster_id}"
@@ -234,5 +237,5 @@ def check_admin(name: str, content: ClusterContent) -> Precondition:
         problem=f"{name} cannot log in to {content.cluster_id}",
         holds=not why,
         why=why,
-        fix="choose another admin with --admin NAME",
+        fix=fix,
     )

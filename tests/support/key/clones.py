@@ -67,7 +67,7 @@ class Clones(MemoryConsoles):
         console.join = self._join
         yield console
 
-    def _join(self, session: MemorySession, login: Login, role: Role) -> None:
+    def _join(self, session: MemorySession, login: Login, role: Role, factor=None) -> None:
         def user(name: str, *_: str) -> None:
             assert role is Role.ADMIN
             self.sent.append(name)
