@@ -58,6 +58,8 @@ class LabNetwork:
         """The ids of the connected key stores, by the id of their cluster."""
         self.added_rules: Callable[[], Mapping[str, list[Row]]] = dict
         """The inbound rules that users have added, by the id of their security group."""
+        self.remove_revoked: Callable[[Document], None] = lambda _: None
+        """Removes the lab's own inbound rules that users have revoked."""
         self.apply_changes: Callable[[Document], None] = lambda _: None
         """Applies the other changes that users have made."""
 
@@ -121,6 +123,7 @@ class LabNetwork:
     def _describe(self, plan: NetworkPlan) -> Document:
         faults = [fault for fault in self._active.family(Family.NETWORK) if fault.name != CERTIFICATE]
         document = with_faults(healthy_network(plan), plan, faults)
+        self.remove_revoked(document)
         self.apply_changes(document)
         return document
 

@@ -154,7 +154,9 @@ class _Parts:
         self.fleet.on_activated = self.service.activate
         group_rules = GroupRules(lab.group_rules, REGION, self.rest)
         group_rules.on_change = self.network.update_hsms
+        group_rules.document = self.network.document
         self.network.added_rules = group_rules.inbound
+        self.network.remove_revoked = group_rules.remove_revoked
         changes = NetworkChanges(lab.network_changes, REGION, self.rest, self.network.fault_ids)
         changes.document = self.network.document
         changes.on_change = self.network.update_hsms

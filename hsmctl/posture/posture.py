@@ -183,6 +183,8 @@ class PostureChecks(Service):
                 account=account,
                 at=now,
                 status=Ok(one),
+                client_hosts=self.connection.host_names(one.cluster, self.connection.clients.names()),
+                admins_with_key=frozenset(self.connection.context_of(one.cluster).admin_keys),
                 certificates=self._certificate_findings(one, needed),
                 **_facts_for_class(ClusterFacts, {**shared, **read[one.cluster.cluster_id]}),
             )

@@ -97,6 +97,7 @@ def chosen(line: str) -> str:
         line = filled(line, {"FILE": f"{owner[1]}.pem"})
     name = f"payments{next(NUMBERS)}"
     values = {"NAME": name, "NEW": name, "EMAIL": "ops@example.com", "REASON": "done", "MFA_KEY": "admin.pem"}
+    values["WRAPPING_KEY"] = "kek"
     return filled(line, values)
 
 

@@ -86,6 +86,10 @@ class ClusterFacts:
     account: str
     at: datetime
     status: Outcome[ClusterStatus]
+    client_hosts: tuple[str, ...] = ()
+    """The names of its client hosts that hsmctl can log in to."""
+    admins_with_key: frozenset[str] = frozenset()
+    """The admins whose MFA key the context names."""
     certificates: Sequence[Problem] | None = None
     """The findings about certificates after the other facts were read; None for those of `status`."""
     policies: Outcome[CoverageReport] = _NOT_ASKED

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted
+from hsmctl.host.rules.client_check import certificate_command
 from hsmctl.host.rules.mtls import MtlsEnforcement
-from hsmctl.host.rules.quorum import QuorumTopic, approvers, disputed, largest
+from hsmctl.host.rules.quorum import QuorumTopic, approvers, disputed, largest, registration_command
 from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, KMS_USER, HsmUser, Role
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
@@ -19,99 +20,108 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.user_findings import kms_user_repair
 
 _FIRST_TYPE = "hsm1.medium"
-_GUARDED = (QuorumTopic.USER, QuorumTopic.QUORUM)
+_GUARDED = {QuorumTopic.QUORUM: "changes to quorum values", QuorumTopic.USER: "user changes"}
+_ADVISED_QUORUM = 2
 
 
-def admins(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
-    """US-01."""
+def admins(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+    """Check that two admins can log in (US-01)."""
     if report.evidence.users is None:
         yield _unread(report)
         return
     names = [user.name for user in _usable(report.evidence.users) if user.role == Role.ADMIN]
     says = f"{'only ' if len(names) == 1 else ''}{counted(len(names), 'admin')} can log in on every HSM"
-    yield kept(f"{says}: {', '.join(names)}") if len(names) > 1 else broken(says, fix=_new_user(report, Role.ADMIN))
+    if len(names) > 1:
+        yield kept(f"{says}: {', '.join(names)}")
+    else:
+        yield broken(says, fix=_as_admin(_new_user(Role.ADMIN), report, facts, _user_bundle(report, "admin")))
 
 
 def _usable(users: Sequence[HsmUser]) -> list[HsmUser]:
     return [user for user in users if user.locked == "false" and user.coverage == FULL]
 
 
-def _as_admin(command: Command, report: CoverageReport, about: str, topic: QuorumTopic = QuorumTopic.USER) -> str:
-    """The command with the options that it needs if the admin has MFA, or if the change needs approvals."""
+def _as_admin(command: Command, report: CoverageReport, facts: ClusterFacts, bundle: str) -> Command:
+    """Return the command with its file for approvals, if any, and with the admin's MFA key unless a setting has it."""
     evidence = report.evidence
-    options: dict[str, str] = {}
-    if any(user.name == ADMIN_NAME and user.mfa for user in evidence.users or ()):
-        options["--admin-key"] = Blank("MFA_KEY")
-    if ((evidence.values or {}).get(topic) or 0) > 1:
-        options["--bundle"] = f"approve-{about}.json"
+    options = {"--bundle": bundle}
+    has_mfa = any(user.name == ADMIN_NAME and user.mfa for user in evidence.users or ())
+    if has_mfa and ADMIN_NAME not in facts.admins_with_key:
+        options = {"--admin-key": Blank("MFA_KEY"), **options}
     return command.changed(cluster=evidence.cluster_id, options=options)
 
 
-def _new_user(report: CoverageReport, role: Role) -> str:
-    return _as_admin(
-        Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": role}), report, "NAME"
+def _bundle(report: CoverageReport, topic: QuorumTopic, about: str) -> str:
+    """Return the name of a file for approvals; empty if the service has no quorum."""
+    if (report.evidence.values or {}).get(topic):
+        return f"approve-{about}.json"
+    return ""
+
+
+def _user_bundle(report: CoverageReport, about: str) -> str:
+    return _bundle(report, QuorumTopic.USER, about)
+
+
+def _later_user_bundle(report: CoverageReport, about: str) -> str:
+    """Return the bundle for advice that is printed below that of US-02, which may switch the quorum on."""
+    if _can_have_quorum(report):
+        return f"approve-{about}.json"
+    return _user_bundle(report, about)
+
+
+def _can_have_quorum(report: CoverageReport) -> bool:
+    return len(approvers(report.evidence.users or ())) > _ADVISED_QUORUM
+
+
+def _new_user(role: Role) -> Command:
+    return Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": role})
+
+
+def _one_more_approver(report: CoverageReport, facts: ClusterFacts, wanted: int) -> str:
+    """Return the next step towards this many approvers: first enough admins, then their registrations."""
+    usable_admins = [user for user in _usable(report.evidence.users or ()) if user.role == Role.ADMIN]
+    unregistered = [admin.name for admin in usable_admins if not admin.approves]
+    if len(usable_admins) < wanted or not unregistered:
+        return _as_admin(_new_user(Role.ADMIN), report, facts, _user_bundle(report, "admin"))
+    return registration_command(unregistered[0])
+
+
+def _enrolment(user: HsmUser, report: CoverageReport, facts: ClusterFacts) -> str:
+    """Return the command that enables MFA. It saves where the key is, which every later login of the admin needs."""
+    command = Command(
+        "user mfa enrol", user.name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE"), "--save": True}
     )
+    caution = f"  # {user.name} can then log in only with this key"
+    return _as_admin(command, report, facts, _user_bundle(report, f"mfa-{user.name}")) + caution
 
 
-def _registration(name: str, report: CoverageReport, *, with_mfa: bool) -> str:
-    """The user logs in for it, and so needs its own MFA key."""
-    options = {"--key": Blank("FILE"), "--admin-key": Blank("FILE") if with_mfa else ""}
-    return Command("quorum register", name, cluster=report.evidence.cluster_id, options=options)
-
-
-def _register(report: CoverageReport) -> str:
-    """The next step towards one more approver."""
-    for user in _usable(report.evidence.users or ()):
-        if user.role == Role.ADMIN and not user.approves:
-            return _registration(user.name, report, with_mfa=bool(user.mfa))
-    return _new_user(report, Role.ADMIN)
-
-
-def _enrolment(user: HsmUser, report: CoverageReport) -> str:
-    """The next step towards MFA. It ends a registration as an approver, so one must be spare until that is renewed."""
-    command = _as_admin(
-        Command("user mfa enrol", user.name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")}),
-        report,
-        f"mfa-{user.name}",
-    )
-    if not user.approves:
-        return command
-    needed = largest(report.evidence.values or {})
-    if needed and len(approvers(report.evidence.users or ())) <= needed + 1:
-        return _register(report) + "  # first one more approver: enabling MFA ends a registration"
-    return command + " && " + _registration(user.name, report, with_mfa=True)
-
-
-def quorum(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
-    """US-02."""
+def quorum(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
+    """Check the quorums (US-02). That of `quorum` comes first: the value of `user` may never exceed it."""
     values = report.evidence.values
     if values is None:
         yield _unread(report)
         return
-    first = "" if len(approvers(report.evidence.users or ())) > 2 else _register(report)
-    for topic in _GUARDED:
+    for topic, unguarded in _GUARDED.items():
         value = values.get(topic)
         if topic in values and value is None:
             yield unknown(f"the quorum value for {topic} differs between HSMs", about=topic)
-        elif not value:
-            yield broken(
-                f"changes to {topic} values need no approval"
-                if topic is QuorumTopic.QUORUM
-                else "user changes need no approval",
-                about=topic,
-                fix=first
-                or _as_admin(
-                    Command("quorum set", topic, "2", cluster=SAME_CLUSTER),
-                    report,
-                    f"quorum-{topic}",
-                    QuorumTopic.QUORUM,
-                ),
-            )
-        else:
+        elif value:
             yield kept(f"{topic}: {value} approvals")
+        else:
+            yield broken(f"{unguarded} need no approval", about=topic, fix=_quorum_step(topic, report, facts))
 
 
-def spare_approver(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
+def _quorum_step(topic: QuorumTopic, report: CoverageReport, facts: ClusterFacts) -> str:
+    if not _can_have_quorum(report):
+        return _one_more_approver(report, facts, _ADVISED_QUORUM + 1)
+    command = Command("quorum set", topic, str(_ADVISED_QUORUM), cluster=SAME_CLUSTER)
+    bundle = ""
+    if topic is not QuorumTopic.QUORUM:  # the quorum of `quorum` is on by then
+        bundle = f"approve-quorum-{topic}.json"
+    return _as_admin(command, report, facts, bundle) + "  # no admin can then make such a change alone"
+
+
+def spare_approver(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """US-03."""
     users, values = report.evidence.users, report.evidence.values
     if users is None or values is None:
@@ -125,10 +135,11 @@ def spare_approver(report: CoverageReport, _: ClusterFacts) -> Iterator[Observat
     elif len(able) > needed:
         yield kept(f"{len(able)} approvers for a quorum of {needed}: {', '.join(able)}")
     else:
-        yield broken(f"there are {len(able)} approvers for a quorum of {needed}", fix=_register(report))
+        says = f"there are {len(able)} approvers for a quorum of {needed}"
+        yield broken(says, fix=_one_more_approver(report, facts, needed + 1))
 
 
-def second_factor(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
+def second_factor(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """US-04."""
     if report.evidence.users is None:
         return iter((_unread(report),))
@@ -139,7 +150,7 @@ def second_factor(report: CoverageReport, _: ClusterFacts) -> Iterator[Observati
         broken(
             f'admin "{user.name}" has no MFA{" on some HSMs" if user.mfa else ""}',
             about=user.name,
-            fix=_enrolment(user, report),
+            fix=_enrolment(user, report, facts),
         )
         for user in sorted(found, key=lambda each: each.name == ADMIN_NAME)  # who runs the commands comes last
         if user.mfa != ENABLED
@@ -156,7 +167,9 @@ def locked(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]
         broken(
             told[user.name] if user.locked != "true" and user.name in told else f"user {user.name} is locked",
             about=user.name,
-            fix=_as_admin(_unlock_command(user, facts), report, f"unlock-{user.name}"),
+            fix=_as_admin(
+                _unlock_command(user, facts), report, facts, _later_user_bundle(report, f"unlock-{user.name}")
+            ),
         )
         for user in report.evidence.users
         if user.locked in ("true", "inconsistent")
@@ -180,20 +193,33 @@ def _may_have_key_store(facts: ClusterFacts) -> bool:
     return any(store.cluster_id == facts.cluster.cluster_id for store in status_facts.stores.value)
 
 
-def crypto_users(report: CoverageReport, _: ClusterFacts) -> Iterator[Observation]:
+def crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
     """US-06."""
     if report.evidence.users is None:
         yield _unread(report)
         return
     names = [user.name for user in report.evidence.users if user.role == Role.CRYPTO_USER and user.name != KMS_USER]
     if len(names) == 1:
-        yield broken(f"{names[0]} is the only crypto user", fix=_new_user(report, Role.CRYPTO_USER))
+        fix = _as_admin(_new_user(Role.CRYPTO_USER), report, facts, _later_user_bundle(report, "crypto-user"))
+        yield broken(f"{names[0]} is the only crypto user", fix=fix)
     else:
         yield kept(f"{len(names)} crypto users") if names else not_applicable("there is no crypto user")
 
 
+def _mtls_steps(report: CoverageReport, facts: ClusterFacts) -> str:
+    """Return the commands up to enforcement. Once a CA is registered, `mtls enforce` names what a host lacks."""
+    commands: list[str] = []
+    if not report.evidence.anchors:
+        register = Command("mtls register", Blank("CA_FILE"), cluster=SAME_CLUSTER)
+        commands.append(_as_admin(register, report, facts, _bundle(report, QuorumTopic.CLUSTER, "anchor")))
+        commands += map(certificate_command, facts.client_hosts)
+    enforce = Command("mtls enforce", cluster=SAME_CLUSTER)
+    commands.append(_as_admin(enforce, report, facts, _bundle(report, QuorumTopic.CLUSTER, "mtls")))
+    return joined(" && ", commands) + "  # hosts without a certificate, and KMS, can then no longer connect"
+
+
 def client_certificates(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]:
-    """CR-05."""
+    """Check that mutual TLS is enforced (CR-05)."""
     evidence = report.evidence
     if facts.cluster.hsm_type == _FIRST_TYPE:
         yield not_applicable(f"{_FIRST_TYPE} has no mTLS")
@@ -202,7 +228,7 @@ def client_certificates(report: CoverageReport, facts: ClusterFacts) -> Iterator
     elif _has_key_store(facts):
         yield not_applicable("a KMS key store uses the cluster, and KMS cannot connect with mTLS")
     elif evidence.enforcement:
-        yield broken("clients can connect without a certificate")
+        yield broken("clients can connect without a certificate", fix=_mtls_steps(report, facts))
     else:
         why = evidence.failures.get(EvidenceLevel.LOGIN) or evidence.failures.get(EvidenceLevel.HOST) or "not read"
         fix = ADD_CRYPTO_USER

@@ -113,7 +113,10 @@ WEAKNESSES: Mapping[str, Weakness] = {
         "logs put-retention-policy",
     ),
     "LG-08 disabled": Weakness("aws events disable-rule --name cloudhsm-deletions", "events put-rule"),
-    "KY-03": Weakness(f"{_KEY} AES --label loose --extractable --attr wrap_with_trusted=false", "key lint, key set"),
+    "KY-03": Weakness(
+        f"{_KEY} AES --label kek --for kek && {_KEY} AES --label loose --extractable --attr wrap_with_trusted=false",
+        "key lint, key set",
+    ),
     "KY-01": Weakness(f"{_KEY} AES --label open --extractable", "key lint, key set"),
     "KY-02": Weakness(f"{_KEY} EC --label root-ca --for ca --extractable", "key generate", _STAYS),
     "KY-05": Weakness(f"{_KEY} EC --label small --size secp256k1", "key generate, key disable", _STAYS),
@@ -123,13 +126,12 @@ WEAKNESSES: Mapping[str, Weakness] = {
     "US-05": Weakness(
         f"hsmctl user create spare --role admin && {_FAULT} user-locked --hsm HSM --user spare", "user unlock"
     ),
-    "CR-05": Weakness("", "mtls status", _STAYS),
     "US-01": Weakness("hsmctl user delete spare", "user create"),
     "US-06": Weakness("", "user create"),
     "US-02": Weakness(
         " && ".join(f"hsmctl user create {name} --role admin" for name in _APPROVERS), "quorum register, quorum set"
     ),
-    "US-04": Weakness("", "user mfa, quorum register"),
+    "US-04": Weakness("", "user mfa"),
     "US-03": Weakness(
         " && ".join(f"{_FAULT} user-locked --hsm HSM --user {name}" for name in _APPROVERS),
         "user create, quorum register",
@@ -169,9 +171,10 @@ UNMADE: Mapping[str, str] = {
 
 IN_OWN_TESTS: Mapping[str, str] = {
     "AV-10": "cluster init",
+    "CR-05": "mtls register, client configure, mtls enforce",
     "IA-02": "iam delete-login-profile",
     "IA-04": "iam put-user-policy, iam update-assume-role-policy",
     "IA-07": "iam create-role, iam put-role-policy, iam create-instance-profile, iam add-role-to-instance-profile, "
     "ec2 associate-iam-instance-profile",
 }
-"""The names of the commands that the tests with a lab of their own run, also in `test_iam_fixes.py`."""
+"""The commands that the tests with a lab of their own run, also in `test_iam_fixes.py` and `test_hardening.py`."""
