@@ -26,6 +26,7 @@ from hsmctl.access.client_steps import (
     writes_addresses,
 )
 from hsmctl.access.key_packages import KeyPackages
+from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -78,6 +79,8 @@ class ClientSetups(Service):
             pair = pair.on(host)
         steps = self._configure_steps(cluster, state, pair, may_switch=may_switch)
         plan = self._plan(cluster, state, f"configure the CloudHSM client of {host}", steps, pair)
+        if pair or self.ownership().serves_only_others(state, cluster.cluster_id):
+            plan = replace(plan, preconditions=self._mtls_checks(cluster, state, pair))
         if cluster.state in BEFORE_TLS or any(
             self.use(ClientChecks).ca_expiry(pem, cluster) for pem in state.ca_files.values()
         ):
@@ -117,6 +120,7 @@ class ClientSetups(Service):
             _check_no_tunnel(cluster, findings)
             steps += self._configure_steps(cluster, state, pair)
         plan = self._plan(cluster, state, f"set up the CloudHSM client of {host}", steps, pair)
+        plan = replace(plan, preconditions=self._mtls_checks(cluster, state, pair))
         if not steps:
             return replace(plan, steps=())
         _check_changeable(state)
@@ -169,6 +173,7 @@ class ClientSetups(Service):
             else:
                 steps += [replace(step, says=f"{host}: {step.says}") for step in outcome.value.steps]
                 warnings += outcome.value.warnings
+                obstacles += outcome.value.preconditions
         if not steps and not obstacles:
             why = "; ".join(warnings) or "no host needs a change"
             raise Conflict("nothing to change", why, Command("client check", cluster=cluster.cluster_id))
@@ -321,13 +326,19 @@ class ClientSetups(Service):
                 )
         return [component for component in state.components if component.own_tool]
 
+    def _mtls_checks(
+        self, cluster: Cluster, state: ClientState, pair: CertificatePaths | None
+    ) -> tuple[Precondition, ...]:
+        """Check that the cluster accepts the host with this certificate, or else with the one that it has."""
+        return self.use(MtlsGuard).check_host(cluster, state, pair.certificate if pair else "")
+
     def _check_pair(self, host: str, pair: CertificatePaths) -> None:
-        """Check that a client certificate and its key exist on the host."""
+        """Check that a client certificate and its key exist on the host, and belong together."""
         if "-----BEGIN CERTIFICATE-----" not in self.connection.clients.read(host, pair.certificate):
             raise Conflict(
                 f"{host}: {pair.certificate}", "not a certificate in PEM", "give the path of the client certificate"
             )
-        self.connection.clients.check_key(host, pair.key)
+        self.connection.clients.check_key(host, pair.key, pair.certificate)
 
     def _plan(
         self,

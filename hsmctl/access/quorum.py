@@ -210,10 +210,11 @@ def _approvals_text(value: int | None) -> str:
 
 
 def _single_admin_warnings(values: QuorumValues, service: QuorumTopic, value: int) -> tuple[str, ...]:
-    """A warning if one admin alone could switch the new quorum off again."""
-    if service is QuorumTopic.QUORUM or not approvals(value) or values.get(QuorumTopic.QUORUM) != 0:
+    """Warn if fewer admins could switch the new quorum off again than it asks for."""
+    guarding_value = values.get(QuorumTopic.QUORUM)
+    if service is QuorumTopic.QUORUM or guarding_value is None or guarding_value >= approvals(value):
         return ()
-    return (
-        "a single admin can undo this until quorum changes also need approval: "
-        + Command("quorum set", "quorum", str(value), cluster=SAME_CLUSTER),
-    )
+    raise_it = Command("quorum set", "quorum", str(value), cluster=SAME_CLUSTER)
+    if guarding_value:
+        return (f"{guarding_value} admins can undo this, and CloudHSM may refuse it; first run: " + raise_it,)
+    return ("a single admin can undo this until quorum changes also need approval: " + raise_it,)

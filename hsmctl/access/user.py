@@ -187,7 +187,7 @@ class UserAccounts(AdminPlans):
         effects = ChangeEffects(user=user.name, loses=user.name, service=QuorumTopic.USER)
         plan = self._plan(cluster, access, f"delete user {user.name}", steps, effects)
         settings = self.use(UserSettings)
-        warnings = (*plan.warnings, *settings.unused_password(cluster, user.name))
+        warnings = (*plan.warnings, *settings.unused_places(cluster, user.name))
         plan = replace(plan, settings=settings.after_deletion(cluster, user.name), warnings=warnings)
         if not user.may_own_keys:
             return plan

@@ -37,16 +37,21 @@ class UserSettings(Service):
             return None
         return self._settings(cluster, "the remaining crypto users", {"crypto_users": ",".join(remaining)})
 
-    def unused_password(self, cluster: Cluster, name: str) -> tuple[str, ...]:
-        """Advise removing the place of a deleted user's password, unless other clusters share the setting."""
+    def unused_places(self, cluster: Cluster, name: str) -> tuple[str, ...]:
+        """Advise removing the places of a deleted user's password and key, unless other clusters share the setting."""
         section = section_if_needed(self.context, cluster, self.account)
         own = self.context.cluster.get(section.name) if section else None
-        key = f"passwords.{name}"
-        if section and own and name in own.passwords:
-            (key,) = section.settings({key: ""})
-        elif name not in self.context.passwords or len(self.account.clusters()) > 1:
+        keys_by_secret = {}
+        for secret, setting in (("password", "passwords"), ("key", "admin_keys")):
+            key = f"{setting}.{name}"
+            if section and own and name in getattr(own, setting):
+                (keys_by_secret[secret],) = section.settings({key: ""})
+            elif name in getattr(self.context, setting) and len(self.account.clusters()) == 1:
+                keys_by_secret[secret] = key
+        if not keys_by_secret:
             return ()
-        return (f"afterwards, to remove the place of {name}'s password from the context: " + config_unset(key),)
+        advice = f"afterwards, to remove the place of {name}'s {' and '.join(keys_by_secret)} from the context: "
+        return (advice + config_unset(*keys_by_secret.values()),)
 
     def _settings(self, cluster: Cluster, about: str, values: dict[str, str], *, add: bool = False) -> NewSettings:
         section = section_if_needed(self.context, cluster, self.account)

@@ -21,7 +21,6 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.fanout import each
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.progress import PROGRESS
-from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.base.settings.hints import ADD_CLIENT, PASSWORD_SOURCE, set_token
 from hsmctl.base.text_format import counted, lasting, some
 from hsmctl.cluster.io.audit_log import AwsAuditLog
@@ -32,7 +31,8 @@ from hsmctl.connection import Connection, is_stored
 from hsmctl.host.io.cli_answers import UnknownFormat
 from hsmctl.host.rules.client_check import judge_release
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import ADMIN_NAME, FULL, INCONSISTENT, UNKNOWN, Role
+from hsmctl.host.rules.user import ADMIN_NAME, FULL, INCONSISTENT, UNKNOWN
+from hsmctl.key.admins import Admins
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery, SelectBy
 from hsmctl.password.places import PasswordPlaces
@@ -41,7 +41,6 @@ from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.login import Login
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.replica import Replica
@@ -290,11 +289,8 @@ class Assumptions:
         cluster_id = self._cluster.cluster_id
         if not is_stored(self._connection.context_of(self._cluster).password_source(ADMIN_NAME)):
             return _not_tested("the password of the admin is not stored")
-        login = Login(ADMIN_NAME, self._connection.asked(Prompt(PromptKind.PASSWORD, ADMIN_NAME), cluster_id))
-        with (
-            self._connection.console.open(cluster_id, self._host) as console,
-            console.login(login, Role.ADMIN) as session,
-        ):
+        admins = self._connection.use(Admins)
+        with admins.logged_in(admins.default_access(cluster_id, self._host or "")) as (_console, session):
             keys, _ = session.keys(verbose=False)
         expected = listing.scope.listed_keys if listing.scope.complete else listing.count.keys
         if expected is None:

@@ -23,7 +23,7 @@ SCHEMAS = MANUAL.parent / "schemas"
 _CHAPTERS = {
     "Get started": ("connect", "installation", "upgrading", "lab", "first-cluster", "ui"),
     "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "monitoring", "troubleshooting"),
-    "Administration": ("changes", "client-hosts", "users", "recovery", "posture", "security"),
+    "Administration": ("changes", "client-hosts", "users", "hardening", "recovery", "posture", "security"),
     "Applications": ("integrations", "kms"),
     "Reference": ("glossary", "commands", "configuration", "output", "limits", "figures", "maintaining"),
 }

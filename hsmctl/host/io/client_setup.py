@@ -208,7 +208,7 @@ class HostClients:
             if run.status:
                 raise _refusal(entry, path, run.stderr.decode(errors="replace"))
 
-    def check_key(self, host: str, path: str, certificate_path: str = "") -> None:
+    def check_key(self, host: str, path: str, certificate_path: str) -> None:
         """Check that a private key on the host is readable, has no passphrase and fits a certificate. It is not copied.
 
         Raises:

@@ -12,6 +12,7 @@ from support.cluster import plan_world
 from support.command_run import Ran, hsmctl
 from support.healthy.shapes import PASSWORD, Shape
 from support.host.memory_clients import MemoryCluster, MemoryConsoles, Stored
+from support.initialization import certificates
 from support.net.network_cases import PORTS, near
 from support.net.network_rows import REGION, allowed, group, interface
 from support.net.network_world import SnapshotNetwork
@@ -23,6 +24,7 @@ from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.loader import read
+from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec
@@ -84,6 +86,8 @@ class ShapedWorld(World):
         self._hosts: list[str] = []
 
         self._add_main_cluster()
+        if shape.is_hardened:
+            self._harden()
         self._add_users_and_keys()
         self._add_neighbors()
         self.config.touch(0o600)
@@ -204,12 +208,28 @@ class ShapedWorld(World):
         file.write_text(password)
         self._settings.append(f'password = {{ file = "{file}" }}')
 
+    def _harden(self) -> None:
+        contents = self.contents
+        for users in contents.users.values():
+            users.update(dict.fromkeys(("admin", "alice", "bob"), replace(users["admin"], mfa=True, quorum=True)))
+        contents.values = dict.fromkeys(contents.values, 2)
+        authority = certificates.root("clients", NOW)
+        contents.anchors["0x01"] = (authority.pem, set(contents.hsms))
+        contents.enforced = MtlsEnforcement.CLUSTER
+        contents.client_certificate = "/client.pem"
+        for host in self.shape.hosts:
+            self.clients.shown[host] = contents.client_certificate
+            self.clients.certificates[host] = authority.below(host, NOW, ca=False).pem
+
     def _add_users_and_keys(self) -> None:
         shape = self.shape
         if not shape.has_own_user:
             self.contents.each(lambda users: users.pop(USER))
         if shape.has_keys:
-            self._add_key(aes("db-kek"))
+            wrapping_key = aes("db-kek")
+            if shape.is_hardened:
+                wrapping_key = replace(wrapping_key, attributes=wrapping_key.attributes | {"trusted"})
+            self._add_key(wrapping_key)
             self._add_key(aes("session-kek"))
         if shape.has_key_store:
             self.estate.stores = (plan_world.STORE,)

@@ -24,6 +24,8 @@ class Shape:
     has_other_team: bool = False
     has_idle_user: bool = False
     has_mfa_user: bool = False
+    is_hardened: bool = False
+    """Whether it has admins with MFA, quorums of 2 of 3, enforced mutual TLS and a trusted wrapping key."""
     has_keys: bool = True
     is_busy: bool = False
     has_certificates: bool = False
@@ -44,6 +46,8 @@ class Shape:
         """Whether AWS allows it, and it does not contradict itself."""
         hsm_count = sum(self.hsms_by_zone)
         if self.has_key_store and (self.parked_by or self.has_one_subnet or hsm_count == 1):
+            return False
+        if self.has_key_store and self.is_hardened:
             return False
         if self.second_password and not self.has_own_user:
             return False
@@ -74,6 +78,7 @@ CHANGES = {
     "user-without-keys": {"has_idle_user": True},
     "user-with-mfa": {"has_mfa_user": True},
     "two-passwords": {"second_password": "battery staple"},
+    "hardened": {"is_hardened": True},
     "no-keys": {"has_keys": False},
     "busy": {"is_busy": True},
     "certificates": {"has_certificates": True},

@@ -432,6 +432,8 @@ class MemoryClients:
     """The CA file of every host, in PEM."""
     certificates: dict[str, str] = field(default_factory=dict)
     """The client certificate of each host, in PEM."""
+    files: dict[str, str] = field(default_factory=dict)
+    """Other certificates that every host has, by path."""
     errors: dict[str, HsmctlError] = field(default_factory=dict)
     check: bool = True
     mode: int = 0o600
@@ -478,6 +480,8 @@ class MemoryClients:
         return self.host_python
 
     def read(self, host: str, path: str) -> str:
+        if path in self.files:
+            return self.files[path]
         if host not in self.certificates:
             raise Conflict(f"{host}: {path}", "there is no such file", "name another")
         return self.certificates[host]
@@ -491,7 +495,7 @@ class MemoryClients:
         else:
             self.shown[host] = values[0]
 
-    def check_key(self, host: str, path: str, certificate_path: str = "") -> None:
+    def check_key(self, host: str, path: str, certificate_path: str) -> None:
         if path != "/k":
             raise Conflict(f"{host}: {path}", "it has a passphrase", "take another")
 

@@ -205,7 +205,9 @@ def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumV
             why = f"A quorum needs {_FEWEST_APPROVERS} registered approvers. To have one, add them afterwards."
             step = NextStep(StepAction.REPAIR, "Switch this quorum off on every HSM", why, repair)
         elif too_few:
-            task = f"{_FEWEST_APPROVERS} of them must register as approvers and set the number; see hsmctl help users"
+            task = (
+                f"{_FEWEST_APPROVERS} of them must register as approvers and set the number; see hsmctl help hardening"
+            )
             step = NextStep(StepAction.EVIDENCE, "Ask the cluster's administrators", task)
         yield CoverageFinding(
             kind, service, says, EvidenceSeverity.DRIFT, level, repair=repair, clues=clues, steps=(step,)

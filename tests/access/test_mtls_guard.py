@@ -1,0 +1,209 @@
+"""No change of mutual TLS cuts off a host without naming it, and `client check` names a rejected certificate."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from support.command_run import Ran, hsmctl
+from support.host.memory_clients import ADMIN_PASSWORD, MemoryConsoles
+from support.initialization import certificates
+from support.world import CLUSTER, HSMS, NOW, World, lab_context
+
+from hsmctl.access.io.client_certificate import ClientCertificates
+from hsmctl.access.mtls_guard import MtlsGuard
+from hsmctl.access.mtls_policy import MtlsPolicies
+from hsmctl.aws.cluster import Backup, BackupState
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings.entries import ClientEntry
+
+OLD_CA = certificates.root("old", NOW)
+NEW_CA = certificates.root("new", NOW)
+OLD = OLD_CA.below("app", NOW, ca=False).pem
+NEW = NEW_CA.below("app", NOW, ca=False).pem
+HOSTS = ("app1", "app2", "app3")
+CONFIRM = ("--confirm", CLUSTER[-6:])
+ENFORCE = ("mtls", "enforce", "--allow-sources", "a test", "--dry-run")
+DEREGISTER = ("mtls", "deregister", "0x01", "--dry-run")
+CONFIGURE = ("client", "configure", "app2", "--client-cert", "/new.pem", "--client-key", "/k", "--dry-run")
+
+
+class EnforcingWorld(World):
+    """A cluster that enforces mutual TLS, and three hosts with certificates of the old CA."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self.folder = folder
+        self.cluster = self.consoles.cluster
+        self.cluster.anchors["0x01"] = (OLD_CA.pem, set(HSMS))
+        self.cluster.enforced = "cluster"
+        self.cluster.client_certificate = "/old.pem"
+        self.consoles = MemoryConsoles(self.cluster, *HOSTS)
+        self.clients.hosts = dict.fromkeys(HOSTS, self.cluster.addresses)
+        self.clients.files = {"/old.pem": OLD, "/new.pem": NEW}
+        self.clients.shown = dict.fromkeys(HOSTS, "/old.pem")
+        password = folder / "password"
+        password.touch(0o600)
+        password.write_text(ADMIN_PASSWORD)
+        self.context = replace(lab_context(), password=Source(SourceKind.FILE, (str(password),)))
+
+    def run(self, *words: str) -> Ran:
+        return hsmctl(self, *words, context=self.context, folder=self.folder)
+
+    def move_to_new_ca(self, *hosts: str) -> None:
+        (self.folder / "new.pem").write_text(NEW_CA.pem)
+        assert self.run("mtls", "register", str(self.folder / "new.pem")).code == ExitCode.OK
+        self.clients.shown.update(dict.fromkeys(hosts, "/new.pem"))
+
+    def forget_password(self) -> None:
+        self.context = replace(self.context, user="", password=None)
+
+    def service(self, kind):
+        return self.hsmctl(self.context, folder=self.folder).use(kind)
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> EnforcingWorld:
+    return EnforcingWorld(tmp_path)
+
+
+def test_enforcing_is_refused_for_a_third_host_without_a_certificate(world):
+    world.cluster.enforced = "none"
+    del world.clients.shown["app3"]
+    ran = world.run(*ENFORCE)
+    assert ran.code == ExitCode.CONFLICT
+    assert "app3: no client certificate is configured (cli, pkcs11)" in ran.out
+    assert world.run(*ENFORCE, "--allow-unreachable", "it is retired").code == ExitCode.OK
+
+
+def test_enforcing_names_the_hosts_that_cannot_be_read(world):
+    world.clients.errors["app3"] = Unreachable("app3", "timed out")
+    world.context = replace(world.context, clients=(ClientEntry(name="web1", source="10.0.0.9"),))
+    ran = world.run(*ENFORCE)
+    assert ran.code == ExitCode.OK
+    assert "app3: timed out" in ran.out
+    assert "web1: hsmctl has no login there" in ran.out
+
+
+def test_the_only_host_of_a_context_is_enough_to_enforce(world):
+    world.consoles = MemoryConsoles(world.cluster, "app1")
+    world.clients.hosts = {"app1": world.cluster.addresses}
+    assert world.run(*ENFORCE).code == ExitCode.OK
+
+
+@pytest.mark.parametrize("has_password", [True, False], ids=["enforced", "enforcement unknown"])
+def test_an_anchor_that_a_host_needs_is_not_removed(world, has_password):
+    world.move_to_new_ca("app1", "app3")
+    if not has_password:
+        world.forget_password()
+    ran = world.run(*DEREGISTER)
+    assert ran.code == ExitCode.CONFLICT
+    assert "app2 could not connect afterwards" in ran.out
+    assert world.run(*DEREGISTER, "--allow-unreachable", "it is retired").code == ExitCode.OK
+
+
+def test_without_enforcement_the_host_that_needs_an_anchor_is_only_named(world):
+    world.move_to_new_ca("app1", "app3")
+    world.cluster.enforced = "none"
+    ran = world.run(*DEREGISTER)
+    assert ran.code == ExitCode.OK
+    assert "app2: no trust anchor vouches" in ran.out
+
+
+def test_a_host_that_is_cut_off_already_does_not_keep_an_anchor(world):
+    world.move_to_new_ca("app1", "app2")
+    del world.clients.shown["app3"]
+    assert world.run(*DEREGISTER).code == ExitCode.OK
+
+
+def test_a_certificate_of_an_unregistered_ca_is_not_configured(world):
+    refused = world.run(*CONFIGURE)
+    assert refused.code == ExitCode.CONFLICT
+    assert "hsmctl mtls register FILE" in refused.out
+    world.move_to_new_ca()
+    assert world.run(*CONFIGURE).code == ExitCode.OK
+
+
+def test_a_certificate_can_be_renewed_when_no_host_connects(world):
+    world.cluster.down = dict.fromkeys(HOSTS, Unreachable("cloudhsm-cli", "HSM is disconnected"))
+    ran = world.run(*CONFIGURE)
+    assert ran.code == ExitCode.OK
+    assert "no host could read the trust anchors" in ran.out
+
+
+@pytest.mark.parametrize(("enforced", "code"), [("cluster", ExitCode.CONFLICT), ("none", ExitCode.OK)])
+def test_a_new_host_needs_a_certificate_only_if_mtls_is_enforced(world, enforced, code):
+    world.cluster.enforced = enforced
+    del world.clients.shown["app3"]
+    assert world.run("client", "add", "app3", "--dry-run").code == code
+
+
+@pytest.mark.parametrize(
+    ("path", "cause"),
+    [
+        ("", "no client certificate is configured, and the cluster enforces mTLS"),
+        ("/new.pem", "no trust anchor vouches"),
+    ],
+)
+def test_client_check_names_the_certificate_as_the_cause(world, path, cause):
+    world.clients.shown["app2"] = path
+    world.cluster.down["app2"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    ran = world.run("client", "check", "app2")
+    assert ran.code == ExitCode.NO
+    assert cause in " ".join(ran.out.split())
+    assert "net probe" not in ran.out
+
+
+def test_client_check_does_not_blame_a_certificate_that_is_not_needed(world):
+    world.cluster.enforced = "none"
+    del world.clients.shown["app2"]
+    world.cluster.down["app2"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    assert "certificate" not in world.run("client", "check", "app2").out
+
+
+def backup_taken(minutes: int) -> Backup:
+    """The journal in memory dates every change NOW."""
+    created = NOW + timedelta(minutes=minutes)
+    return Backup(backup_id="backup-aaaaaaaaaaa", state=BackupState.READY, cluster_id=CLUSTER, created=created)
+
+
+@pytest.mark.parametrize(("minutes", "is_refused"), [(-1, True), (1, False)], ids=["before", "after"])
+def test_a_backup_trusts_only_the_ca_of_its_time(world, minutes, is_refused):
+    world.move_to_new_ca(*HOSTS)
+    assert world.run("mtls", "deregister", "0x01", *CONFIRM).code == ExitCode.OK
+    checks = world.service(MtlsGuard).check_restore(backup_taken(minutes), [world.clients.look("app1")])
+    assert any(not check.holds for check in checks) is is_refused
+
+
+def test_a_backup_from_before_a_release_still_enforces(world):
+    assert world.run("mtls", "release").code == ExitCode.OK
+    assert world.service(MtlsPolicies).of_backup(backup_taken(-1)).is_enforced
+
+
+def test_the_journal_tells_the_policy_of_a_cluster_that_is_gone(world):
+    world.move_to_new_ca()
+    assert world.run(*ENFORCE[:-1], *CONFIRM).code == ExitCode.OK
+    del world.plane.held[CLUSTER]
+    policy = world.service(MtlsPolicies).of_backup(backup_taken(1))
+    assert policy.anchors == (NEW_CA.pem.strip(),)
+    assert policy.is_enforced
+
+
+def test_a_certificate_is_trusted_through_the_intermediate_in_its_file():
+    intermediate = OLD_CA.below("issuing", NOW)
+    leaf = intermediate.below("app", NOW, ca=False).pem
+    assert not ClientCertificates().rejection(leaf + intermediate.pem, [OLD_CA.pem], NOW)
+    assert ClientCertificates().rejection(leaf, [OLD_CA.pem], NOW)
+
+
+def test_an_expired_certificate_is_rejected():
+    assert "expired on" in ClientCertificates().rejection(OLD, [OLD_CA.pem], NOW + timedelta(days=100_000))
+
+
+def test_kms_is_refused_a_cluster_that_enforces_mtls(world):
+    assert "the cluster enforces mutual TLS" in world.run("kms", "store", "preflight").out
+    world.cluster.enforced = "none"
+    assert "mutual TLS" not in world.run("kms", "store", "preflight").out
