@@ -110,7 +110,9 @@ class CertificateNotes(Service):
             keys = token.objects.find({"class": 1}) if listed is None else listed
             known = earlier.certificates if earlier else ()
             seen = _stored_certificates(token, keys, user, known)
-            merged = merged_certificates(earlier, seen, {user} if is_whole else ())
+            # A library without certificate storage lists no certificate, whatever the cluster has.
+            saw_all = is_whole and (bool(seen) or token.stores_certificates)
+            merged = merged_certificates(earlier, seen, {user} if saw_all else ())
             # Whether crypto users see each other's certificates is not documented, but a deleted one is gone for all.
             gone = {old.sha256 for old in known if old.part == user}
             if deleted and deleted.material:

@@ -24,6 +24,7 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.key_pairs import public_key_of
@@ -309,6 +310,8 @@ class KeyCopy(Service):
             _check_free(token, original, target)
             self.use(KeyLabels).check(target, [key.identity])
             _check_copy(token, original, token.objects.create({**_template(token, original), **values}))
+            if key.identity.object_class is ObjectClass.CERTIFICATE:
+                self.use(CertificateNotes).note_stored(target, token)
 
     def _compare(self, step: Step, original: Key) -> _Comparison:
         """Give both keys one challenge."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TypeVar
 
@@ -12,6 +12,9 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import counted, some
 from hsmctl.cli.suggestions import with_runnable_commands
+from hsmctl.state.rules.certificate_list import ListedCertificate
+from hsmctl.state.rules.certificates import CertificateKind
+from hsmctl.status.rules.certificate_findings import kinds_text, known_certificates, reading_command, unread_kinds
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity
 from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork
@@ -62,6 +65,25 @@ class StatusFindingRow:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class CertificateRow:
+    """Describes one certificate that hsmctl has seen."""
+
+    kind: str
+    """cluster, anchor, client, stored or integration."""
+    name: str
+    """What it certifies in the cluster, a trust anchor's reference, a client's file, a label, or an integration."""
+    host: str | None
+    subject: str | None
+    sha256: str | None
+    expires: datetime
+    standing: str
+    """valid, expiring, expired, superseded or dismissed."""
+    needed_by: str
+    read_at: datetime | None
+    """Null if it was read just now from AWS."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterStatusRow:
     """Status of one cluster."""
 
@@ -80,6 +102,10 @@ class ClusterStatusRow:
     """The sentence of the worst finding."""
     findings: tuple[StatusFindingRow, ...]
     """Worst first."""
+    certificates: tuple[CertificateRow, ...] = ()
+    """The first to expire first."""
+    unread_certificates: Mapping[str, str] = field(default_factory=dict)
+    """The kinds that were never read completely, each with the command that reads it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -170,11 +196,20 @@ def _not_asked(statuses: Sequence[ClusterStatus], *, host: bool, every_check: bo
     if not statuses:
         return ""
     if every_check:
-        return _unlisted_keys_note(statuses)
-    skipped = "Skipped client hosts, and only counted keys and users (add --all)"
-    if host:
-        skipped = "Skipped the set-up of client hosts, and only counted keys (add --all)"
-    return ". ".join((*_stopped_host_notes(statuses), skipped))
+        sentences = [_unlisted_keys_note(statuses)]
+    elif host:
+        sentences = [
+            *_stopped_host_notes(statuses),
+            "Skipped the set-up of client hosts, and only counted keys (add --all)",
+        ]
+    else:
+        sentences = [
+            *_stopped_host_notes(statuses),
+            "Skipped client hosts, and only counted keys and users (add --all)",
+        ]
+    if kinds := {kind for status in statuses if status.facts for kind in unread_kinds(status.facts)}:
+        sentences.append(f"Never read {kinds_text(kind for kind in CertificateKind if kind in kinds)} (see -o wide)")
+    return ". ".join(filter(None, sentences))
 
 
 def _evidence_of(statuses: Sequence[ClusterStatus]) -> Iterator[ClusterEvidence]:
@@ -254,6 +289,7 @@ def _summary(
 def _cluster_row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRow:
     cluster = status.cluster
     positions: dict[Hashable, int] = {finding.identity: position for position, finding in enumerate(status.findings)}
+    kinds = unread_kinds(status.facts) if status.facts else ()
     return ClusterStatusRow(
         cluster_id=cluster.cluster_id,
         name=cluster.tags.get("Name"),
@@ -268,6 +304,22 @@ def _cluster_row(region: RegionReader, status: ClusterStatus) -> ClusterStatusRo
         findings=tuple(
             replace(_finding_row(finding), part_of=positions.get(finding.follows_from)) for finding in status.findings
         ),
+        certificates=tuple(map(_certificate_row, known_certificates(status.facts))) if status.facts else (),
+        unread_certificates={kind: reading_command(kind, cluster.cluster_id) for kind in kinds},
+    )
+
+
+def _certificate_row(certificate: ListedCertificate) -> CertificateRow:
+    return CertificateRow(
+        kind=certificate.kind,
+        name=certificate.name,
+        host=certificate.host or None,
+        subject=certificate.subject or None,
+        sha256=certificate.sha256 or None,
+        expires=certificate.expires,
+        standing=certificate.standing,
+        needed_by=certificate.needed_by,
+        read_at=certificate.read_at,
     )
 
 

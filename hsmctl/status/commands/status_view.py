@@ -16,7 +16,15 @@ from hsmctl.base.text_format import age
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
-from hsmctl.status.commands.status_document import ClusterStatusRow, StatusFindingRow, StatusShown, UnfinishedRow
+from hsmctl.state.rules.certificates import CertificateKind
+from hsmctl.status.commands.status_document import (
+    CertificateRow,
+    ClusterStatusRow,
+    StatusFindingRow,
+    StatusShown,
+    UnfinishedRow,
+)
+from hsmctl.status.rules.certificate_findings import kinds_text
 from hsmctl.status.rules.problem import Cause, StatusSeverity, StatusTopic
 from hsmctl.sync.commands.finding_text import all_notes, current_steps, duration_note, further_keys_note, short_note
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, minute
@@ -63,6 +71,9 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     if page.wide and listed:
         yield ""
         yield from _finding_table(listed, page, alone=len(shown.clusters) == 1)
+    if page.wide:
+        for cluster in shown.clusters:
+            yield from _certificate_lines(cluster, page)
     if problems := list(_problem_texts(shown, page)):
         yield ""
         yield from problem_lines(problems)
@@ -73,6 +84,23 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
         closing_lines.append(shown.not_asked)
     if closing_lines:
         yield from ("", *closing_lines)
+
+
+def _certificate_lines(cluster: ClusterStatusRow, page: Page) -> Iterator[str]:
+    """Yield the list of a cluster's certificates, and how to read the kinds that it lacks."""
+    columns: tuple[Column[CertificateRow], ...] = (
+        Column(title="KIND", cell=lambda row: row.kind),
+        Column(title="NAME", cell=lambda row: row.name, shrinks=True),
+        Column(title="EXPIRES", cell=lambda row: f"{row.expires:%Y-%m-%d}"),
+        Column(title="STANDING", cell=lambda row: row.standing),
+        Column(title="READ", cell=lambda row: f"{age(page.now, row.read_at)} ago" if row.read_at else "now"),
+        Column(title="NEEDED BY", cell=lambda row: row.needed_by, shrinks=True),
+    )
+    if cluster.certificates:
+        yield from ("", f"Certificates of {cluster.name or cluster.cluster_id}")
+        yield from table(columns, cluster.certificates, wide=True, width=page.width)
+    for kind, command in cluster.unread_certificates.items():
+        yield f"Never read {kinds_text([CertificateKind(kind)])}: " + command
 
 
 def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:

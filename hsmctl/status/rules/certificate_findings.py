@@ -16,19 +16,6 @@ from hsmctl.state.rules.certificates import CertificateKind, CertificateReading,
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 
-READING_COMMANDS = {
-    CertificateKind.ANCHOR: "mtls status",
-    CertificateKind.CLIENT: "client check",
-    CertificateKind.STORED: "key cert list",
-    CertificateKind.INTEGRATION: "integration list",
-}
-"""The command that reads all certificates of a kind."""
-_KIND_NAMES = {
-    CertificateKind.ANCHOR: "trust anchors",
-    CertificateKind.CLIENT: "client certificates",
-    CertificateKind.STORED: "stored certificates",
-    CertificateKind.INTEGRATION: "certificates of integrations",
-}
 _FIRST_TYPE = "hsm1.medium"
 """It has neither mutual TLS nor certificate storage."""
 
@@ -71,12 +58,25 @@ def unread_kinds(facts: Facts) -> tuple[CertificateKind, ...]:
     return tuple(kinds)
 
 
+def reading_command(kind: CertificateKind, cluster_id: str) -> Command:
+    """Return the command that reads all certificates of a kind."""
+    match kind:
+        case CertificateKind.ANCHOR:
+            return Command("mtls status", cluster=cluster_id)
+        case CertificateKind.CLIENT:
+            return Command("client check", cluster=cluster_id)
+        case CertificateKind.STORED:
+            return Command("key cert list", cluster=cluster_id)
+        case _:
+            return Command("integration list", cluster=None)
+
+
 def kinds_text(kinds: Iterable[CertificateKind]) -> str:
     """Return kinds of certificates as a list in a sentence."""
-    *first_names, last_name = (_KIND_NAMES[kind] for kind in kinds)
+    *first_names, last_name = ("trust anchor" if kind is CertificateKind.ANCHOR else kind for kind in kinds)
     if first_names:
-        return f"{', '.join(first_names)} and {last_name}"
-    return last_name
+        return f"{', '.join(first_names)} and {last_name} certificates"
+    return f"{last_name} certificates"
 
 
 def of_certificates(facts: Facts) -> Iterator[Problem]:

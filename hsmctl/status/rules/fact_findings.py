@@ -1,4 +1,4 @@
-"""Findings about health, key stores, backups, certificates, limits, holds and operations."""
+"""Findings about health, key stores, backups, limits, holds and operations."""
 
 from __future__ import annotations
 
@@ -19,12 +19,10 @@ from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_f
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.asymmetric_keys import AsymmetricKeys, count_asymmetric
-from hsmctl.status.rules.facts import CertificateExpiry, Facts
+from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic, of_error
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import FULL, HSMS, SESSIONS, is_nearly_full, limits
-
-EXPIRES_SOON = timedelta(days=30)
 
 
 def of_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
@@ -161,43 +159,6 @@ def of_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
         as_of=failed.at,
         remedy=Remedy(fix=Fix.of_hint(next_drill(failed, newest))),
     )
-
-
-def of_certificates(now: datetime, expiries: Sequence[CertificateExpiry]) -> Iterator[Problem]:
-    """Report the certificates that have expired or expire soon; if there is none, the next expiry."""
-    expiring = [certificate for certificate in expiries if certificate.expires - now <= EXPIRES_SOON]
-    for certificate in expiring:
-        yield _of_expiring_certificate(certificate, now)
-    if expiries and not expiring:
-        first = min(expiries, key=lambda certificate: certificate.expires)
-        day = f"{first.expires:%Y-%m-%d}"
-        yield Problem(
-            topic=StatusTopic.CERTIFICATE,
-            severity=StatusSeverity.OK,
-            brief=day,
-            says=f"{len(expiries)} valid certificates; next expiry: {first.what} certificate, on {day}",
-            measurement=Measurement(value=(first.expires - now).total_seconds(), timestamp=first.expires),
-        )
-
-
-def _of_expiring_certificate(certificate: CertificateExpiry, now: datetime) -> Problem:
-    time_left = certificate.expires - now
-    day = f"{certificate.expires:%Y-%m-%d}"
-    advice = "ask AWS Support about a new certificate, and test whether clients still connect"
-    problem = Problem(
-        topic=StatusTopic.CERTIFICATE,
-        severity=StatusSeverity.WARNING,
-        cause=Cause.EXPIRY,
-        brief=f"expires in {time_left.days} d",
-        says=f"the {certificate.what} certificate expires on {day}",
-        about=certificate.what,
-        measurement=Measurement(value=time_left.total_seconds(), timestamp=certificate.expires),
-        remedy=Remedy(suggestion=Fix(says=advice)),
-    )
-    if time_left > timedelta(0):
-        return problem
-    says = f"the {certificate.what} certificate expired on {day}"
-    return replace(problem, severity=StatusSeverity.CRITICAL, brief="expired", says=says)
 
 
 def of_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import Fix
-from hsmctl.host.rules.client_check import AVAILABILITY, TUNNEL, ClientFinding
+from hsmctl.host.rules.client_check import AVAILABILITY, CERTIFICATE_EXPIRY, TUNNEL, ClientFinding
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, of_error
 
@@ -28,6 +28,7 @@ def of_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterator[P
             yield replace(of_error(StatusTopic.REACH, f"client {host}", outcome.error), client=host)
             continue
         findings = [finding for finding in outcome.value if finding.level is not FindingLevel.OK]
+        findings = [finding for finding in findings if finding.what != CERTIFICATE_EXPIRY]  # the list reports those
         if host in blocked_hosts or any(map(_explains_connection, findings)):
             findings = [finding for finding in findings if finding.what != "connection"]
         yield from _of_findings(host, findings)

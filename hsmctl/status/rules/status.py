@@ -18,6 +18,7 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.state.rules.observation import Memory, Method, Topic, cut_off_id
 from hsmctl.status.rules.causes import link_consequences
+from hsmctl.status.rules.certificate_findings import of_certificates
 from hsmctl.status.rules.client_findings import of_addresses, of_availability, of_probes, of_reach, of_skipped_hosts
 from hsmctl.status.rules.cluster_findings import (
     continue_as_begun,
@@ -32,7 +33,6 @@ from hsmctl.status.rules.drill_leftovers import is_being_tested
 from hsmctl.status.rules.fact_findings import (
     of_backup,
     of_capacity,
-    of_certificates,
     of_drills,
     of_health,
     of_hold,
@@ -174,9 +174,8 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     if not parking or isinstance(facts.backups, Failed):
         yield from _judge_source(facts.backups, StatusTopic.BACKUP, "backups", partial(of_backup, facts, oldest_backup))
     yield from _judge_source(facts.drills, StatusTopic.BACKUP, "drills", partial(of_drills, facts))
-    yield from _judge_source(
-        facts.expiries, StatusTopic.CERTIFICATE, "certificates", partial(of_certificates, facts.at)
-    )
+    yield from _judge_source(facts.expiries, StatusTopic.CERTIFICATE, "certificates", lambda _: ())
+    yield from of_certificates(facts)
     yield from paths
     # Before the clients: an interrupted removal has taken an address off them, which configuring would put back.
     yield from of_operations(value_or(facts.open_operations, ()))

@@ -217,6 +217,7 @@ class Token:
         self._setup = setup
         self._replica = setup.replica
         self._name = setup.replica.name
+        self.stores_certificates = setup.stores_certificates
         self._user = user
         self._channel = channel
         self._deadline = deadline

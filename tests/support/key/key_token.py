@@ -65,6 +65,9 @@ class HeldTokens:
         with self._alone[replica.name]:
             yield self._held[replica.name]
 
+    def load(self, replica: Replica, deadline: float) -> None:
+        """The library is loaded already."""
+
     def __getitem__(self, name: str) -> Token:
         return self._held[name]
 
