@@ -262,3 +262,12 @@ def test_a_client_host_is_no_token(world, tmp_path):
     ran = run(world, tmp_path, "key list --on app1")
     assert ran.code == ExitCode.CONFLICT
     assert "use --client app1" in ran.err
+
+
+@pytest.mark.parametrize("line", ["key list", "key list -o wide", "key list --all-users", "key show tls"])
+def test_one_console_serves_a_whole_reading(world, tmp_path, monkeypatch, line):
+    opened = []
+    open_console = world.consoles.open
+    monkeypatch.setattr(world.consoles, "open", lambda *where: opened.append(where) or open_console(*where))
+    assert run(world, tmp_path, line, *BOTH).code == ExitCode.OK
+    assert len(opened) == 1

@@ -65,7 +65,8 @@ def test_a_running_lab_becomes_slow_and_fast_again():
         assert seconds_of(boto3.Session().get_credentials) >= 0.2
         version = ["ssh", "-n", "-F", lab.hosts["app1"].ssh_config, "app1", "cloudhsm-cli --version"]
         assert seconds_of(lambda: subprocess.run(version, check=True, capture_output=True)) >= 0.7
-        assert "db-kek-000" in hsmctl("key list").out
+        assert "db-kek-000" in hsmctl("key list -o wide").out
+        assert lab.installation("app1").log("cli").read_text().count("Connected to") == 1
 
         hsmctl("lab up --slow")
         assert program.status().slow_factor == 1
