@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -64,6 +65,15 @@ def test_a_check_that_fails_is_told_once_and_tried_again() -> None:
     world.clock = Busy(lambda: None, lambda: setattr(world.aws, "error", None))
     ran = hsmctl(world, "sync", "watch", "--count", "3")
     assert lines(ran.out) == [("error", "", "not checked"), ("verdict", "", "no difference seen")]
+
+
+def test_the_end_of_an_outage_is_told_although_the_verdict_is_the_same() -> None:
+    world = World()
+    errors = [Denied("sts", "expired"), None, None]
+    world.clock = Busy(*(partial(setattr, world.aws, "error", error) for error in errors))
+    ran = hsmctl(world, "sync", "watch", "--count", "4")
+    assert [kind for kind, _, _ in lines(ran.out)] == ["verdict", "error", "verdict"]
+    assert json.loads(ran.out.splitlines()[-1])["before"] == "not checked"
 
 
 def test_a_watch_can_be_read_by_people() -> None:

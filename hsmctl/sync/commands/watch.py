@@ -31,6 +31,8 @@ from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
 from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult, SyncResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 
+_NOT_CHECKED = "not checked"
+
 
 def evidence_changes(before: CoverageReport | None, after: CoverageReport) -> tuple[SyncChange, ...]:
     """The changes since the check before. For a first check: the verdict and every finding."""
@@ -199,7 +201,8 @@ def watched(
 ) -> Iterator[tuple[SyncResult | HsmctlError, tuple[SyncChange, ...]]]:
     """Repeat a check; yields its result and the changes. `every` is the time between the starts of two checks.
 
-    A failed check yields its error and is repeated. The same error is reported only once.
+    A failed check yields its error and is repeated. The same error is reported only once, and the next check
+    that ends gives its verdict even if that has not changed.
     """
     before: SyncResult | None = None
     failure = ""
@@ -212,13 +215,23 @@ def watched(
                 yield error, ()
             failure = str(error)
         else:
+            round_changes = _result_changes(before, result)
+            if failure:
+                round_changes = _with_end_of_outage(round_changes, result)
             failure = ""
-            yield result, _result_changes(before, result)
+            yield result, round_changes
             before = result
         if count is not None:
             count -= 1
         if count != 0:
             clock.sleep(max(0.0, began + every - clock.monotonic()))
+
+
+def _with_end_of_outage(round_changes: Sequence[SyncChange], result: SyncResult) -> tuple[SyncChange, ...]:
+    """The verdicts of a check that follows an error, then its other changes."""
+    verdicts = [change for change in _result_changes(None, result) if change.kind == SyncChangeKind.VERDICT]
+    others = [change for change in round_changes if change.kind != SyncChangeKind.VERDICT]
+    return *(replace(verdict, before=_NOT_CHECKED) for verdict in verdicts), *others
 
 
 def _row(change: SyncChange, now: datetime) -> ChangeRow:
@@ -246,7 +259,7 @@ def _keys_only(row: ChangeRow) -> ChangeRow:
 
 
 def _failed(error: HsmctlError, now: datetime) -> ChangeRow:
-    return ChangeRow(at=now, kind="error", subject="", replica=None, before=None, after="not checked", says=str(error))
+    return ChangeRow(at=now, kind="error", subject="", replica=None, before=None, after=_NOT_CHECKED, says=str(error))
 
 
 def _lines(rows: Sequence[ChangeRow], page: Page) -> list[str]:
@@ -285,7 +298,7 @@ def _mark(row: ChangeRow) -> Mark:
         return EvidenceSeverity(row.after).mark
     if row.after in tuple(Cell):
         return Cell(row.after).mark
-    if row.after in ("absent", "not seen", "not checked"):
+    if row.after in ("absent", "not seen", _NOT_CHECKED):
         return Mark.ATTENTION
     return Mark.REPORTED
 
