@@ -8,13 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 
+from hsmctl.base.text_format import printable
 from hsmctl.cli.view import Check, Level, Origin
 
 _LEVELS = "0 ok, 1 warning, 2 critical, 3 unknown"
 _BEST_FIRST = (Level.OK, Level.WARNING, Level.UNKNOWN, Level.CRITICAL)
 
 _Samples = Mapping[tuple[tuple[str, str], ...], float]
-"""Labels to value; each series occurs once."""
+"""Escaped labels to value; each series occurs once."""
 
 
 def exposition(name: str, check: Check, origin: Origin, now: datetime) -> Iterator[str]:
@@ -49,7 +50,7 @@ def _family(name: str, says: str, samples: _Samples) -> Iterator[str]:
         yield f"# HELP {name} {says}"
         yield f"# TYPE {name} gauge"
     for labels, value in samples.items():
-        pairs = ",".join(f'{label}="{_escaped(text)}"' for label, text in labels)
+        pairs = ",".join(f'{label}="{text}"' for label, text in labels)
         if pairs:
             yield f"{name}{{{pairs}}} {value:.15g}"
         else:
@@ -57,8 +58,10 @@ def _family(name: str, says: str, samples: _Samples) -> Iterator[str]:
 
 
 def _key(labels: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
-    return tuple(labels.items())
+    return tuple((label, _escaped(text)) for label, text in labels.items())
 
 
 def _escaped(text: str) -> str:
-    return text.replace("\\", r"\\").replace("\n", r"\n").replace('"', r"\"")
+    """A label's value. The format has only three escapes, so other control characters are first written as text."""
+    lines = (printable(line.expandtabs()) for line in text.split("\n"))
+    return r"\n".join(line.replace("\\", r"\\").replace('"', r"\"") for line in lines)

@@ -13,6 +13,11 @@ from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionM
 from hsmctl.status.status import RegionReader, RegionStatus, read_regions
 
 
+def context_label(context_name: str) -> str:
+    """The label `context`. Prometheus drops an empty label, and a dashboard then has nothing to choose."""
+    return context_name or "default"
+
+
 @dataclass(kw_only=True)
 class MetricsCollector:
     """The last collection, replaced as a whole by the next one; any thread may read it."""
@@ -21,6 +26,8 @@ class MetricsCollector:
     regions: Sequence[RegionReader]
     environment: str
     """aws or lab."""
+    context: str = ""
+    """The name of the context whose regions name none."""
     seconds: float
     """Time limit of a collection."""
     unread: tuple[str, ...] = ()
@@ -59,7 +66,8 @@ class MetricsCollector:
 
     def _region_metrics(self, result: RegionStatus) -> RegionMetrics:
         region = result.region
-        labels = {"environment": self.environment, "context": region.context, "region": region.name}
+        context = context_label(region.context or self.context)
+        labels = {"environment": self.environment, "context": context, "region": region.name}
         if isinstance(result.outcome, Ok):
             return RegionMetrics(labels=labels, statuses=result.outcome.value, unfinished=result.unfinished)
         return RegionMetrics(labels=labels, read=False, unfinished=result.unfinished)

@@ -89,7 +89,7 @@ def test_a_scrape_is_answered_while_aws_is_slow(tmp_path: Path) -> None:
         clock.sleep(90)
         seen = scraped(address)
         assert seen["hsmctl_collection_age_seconds"] == [({}, 90.0)]
-        assert seen["hsmctl_place_read"] == [({"environment": "aws", "region": "eu", "context": ""}, 1.0)]
+        assert seen["hsmctl_place_read"] == [({"environment": "aws", "region": "eu", "context": "default"}, 1.0)]
         hanging.set()
         collector.join()
     with pytest.raises(OSError, match=r"refused|reset"), socket.create_connection(address, timeout=30):

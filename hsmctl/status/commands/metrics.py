@@ -46,7 +46,7 @@ from hsmctl.status.commands.targets import (
 )
 from hsmctl.status.io.cloudwatch import MetricPublisher
 from hsmctl.status.io.prometheus import METRICS_FILE, serving, write_file
-from hsmctl.status.metrics import MetricsCollector
+from hsmctl.status.metrics import MetricsCollector, context_label
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
 from hsmctl.status.probes import Probes
 from hsmctl.status.rules.cloudwatch import metric_data
@@ -317,6 +317,7 @@ def _collector(
         clock=connection.clock,
         regions=region_readers(session, regions, contexts, options, clusters=clusters),
         environment=connection.context.environment,
+        context=connection.context.name,
         seconds=options.seconds + GRACE_SECONDS,
     )
 
@@ -334,7 +335,8 @@ def _rounds(clock: Clock, every: float, count: int | None) -> Iterator[int]:
 def _publishers(session: Session, contexts: str | None) -> dict[str, MetricPublisher]:
     """Return the publishers by the label `context`."""
     connections = {name: session.elsewhere(name) for name in split_names(contexts)}
-    connections = connections or {"": session.connected(session.connection.settings)}
+    if not connections:
+        connections[context_label(session.connection.context.name)] = session.connected(session.connection.settings)
     return {name: connection.use(MetricPublisher) for name, connection in connections.items()}
 
 

@@ -18,6 +18,7 @@ from hsmctl.cli.session import ALL, Session, split_names
 from hsmctl.cli.verb import verb
 from hsmctl.status.batch_reader import BatchReader
 from hsmctl.status.commands.monitoring_files import OUT, show_file
+from hsmctl.status.metrics import context_label
 from hsmctl.status.probes import Probes
 from hsmctl.status.region_collector import Pacing, RegionCollector, RequestQuota
 from hsmctl.status.rules.targets import BATCH
@@ -109,7 +110,11 @@ def probes_of(
     regions = []
     for place in places:
         context = place.context
-        labels = {"environment": str(context.environment), "context": context.name, "region": context.region or ""}
+        labels = {
+            "environment": str(context.environment),
+            "context": context_label(context.name),
+            "region": context.region or "",
+        }
         reader = partial(_paced_reader, session, place, options, pacing)
         regions.append(RegionCollector(labels, reader, clock, every, batch))
     return Probes(clock=clock, regions=regions, pacing=pacing, exporters=addresses)

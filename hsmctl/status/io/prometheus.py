@@ -114,5 +114,10 @@ def _metric(family: MetricFamily) -> Metric:
     names = list(dict.fromkeys(name for labels, _ in family.samples for name in labels))
     metric: Metric = kind(family.name, family.says, labels=names)
     for labels, value in family.samples:
-        metric.add_metric([labels.get(name, "") for name in names], value)  # type: ignore[attr-defined]
+        metric.add_metric([_encodable(labels.get(name, "")) for name in names], value)  # type: ignore[attr-defined]
     return metric
+
+
+def _encodable(text: str) -> str:
+    """The text without the surrogates that stand for bytes of another encoding; the format is UTF-8."""
+    return text.encode(errors="backslashreplace").decode()
