@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from support.command_run import hsmctl
 from support.world import CLUSTER, HSMS, NOW, FakePlane, World, lab_context, three_hsms
 
 from hsmctl.app.drift import Drift
@@ -64,8 +65,14 @@ def test_the_creating_call_names_the_tool_and_an_unread_trail_is_unknown() -> No
     assert warnings(world).startswith("could not check whether another tool manages")
 
 
-def test_changes_of_settings_warn_too() -> None:
+@pytest.mark.parametrize(("tool", "warns"), [("terraform", False), ("opentofu", False), ("cloudformation", True)])
+@pytest.mark.parametrize("command", ["hsm add", "cluster modify --retention 120"])
+def test_what_terraform_ignores_is_no_drift(command, tool, warns) -> None:
+    ran = hsmctl(tagged(ManagedBy=tool), *command.split(), "--dry-run", "-o", "json")
+    assert ("causes drift" in ran.out) is warns
+
+
+def test_changes_of_tags_warn_too() -> None:
     connection = tagged(ManagedBy="terraform").hsmctl()
-    cluster, clusters = connection.account.only(None), connection.use(Clusters)
-    for plan in (clusters.plan_tag(cluster, {"a": "b"}), clusters.plan_retention(cluster, 120)):
-        assert "terraform plan" in connection.use(Drift).add_drift_warnings(plan).warnings[-1]
+    plan = connection.use(Clusters).plan_tag(connection.account.only(None), {"a": "b"})
+    assert "terraform plan" in connection.use(Drift).add_drift_warnings(plan).warnings[-1]

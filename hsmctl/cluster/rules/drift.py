@@ -83,10 +83,12 @@ def changes_cluster(plan: Plan) -> bool:
 def cluster_drift(plan: Plan, tool: ManagingTool) -> Iterator[str]:
     """What the tool will do about the plan's changes of a cluster, and how to reconcile them."""
     actions = {step.action for step in plan.steps if _causes_drift(step)}
-    yield managed_warning(plan.target, tool)
     if program := _PROGRAMS.get(tool.name):
-        yield from _terraform_advice(plan, actions, program)
-    elif tool.name in _STACKS and actions & {ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM}:
+        if advice := list(_terraform_advice(plan, actions, program)):
+            yield from (managed_warning(plan.target, tool), *advice)
+        return
+    yield managed_warning(plan.target, tool)
+    if tool.name in _STACKS and actions & {ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM}:
         yield (
             "drift detection does not see HSMs; if a custom resource of the stack creates them, set its number of "
             "HSMs to match, or the next update can undo this"
@@ -122,16 +124,17 @@ def _causes_drift(step: Step) -> bool:
 
 
 def _terraform_advice(plan: Plan, actions: set[str], program: str) -> Iterator[str]:
+    """How to reconcile what its next plan would show. It sees neither an added HSM nor the backup retention."""
     if ClusterAction.DELETE_HSM in actions:
         yield (
             f"if its state has a deleted HSM, the next apply creates one more; afterwards run {program} state rm "
             "ADDRESS, and remove that resource from the configuration unless a new HSM takes its place"
         )
-    if ClusterAction.CREATE_HSM in actions:
+    if actions >= {ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM}:
         yield f"a new HSM stays outside its state; if it manages the HSMs, run: {program} import ADDRESS HSM_ID"
     if ClusterAction.DELETE_CLUSTER in actions:
         yield f"the next apply creates an empty cluster; remove it from the configuration, then check: {program} plan"
     if any(step.action == ClusterAction.MODIFY_CLUSTER and "hsm_type" in step.inputs for step in plan.steps):
         yield f"with the old hsm_type the next apply can replace the cluster; change it, then check: {program} plan"
-    elif actions & {ClusterAction.MODIFY_CLUSTER, ClusterAction.TAG, ClusterAction.UNTAG}:
+    elif actions & {ClusterAction.TAG, ClusterAction.UNTAG}:
         yield f"the next apply can undo it; make the same change in the configuration, then check: {program} plan"
