@@ -38,7 +38,7 @@ def audit(request, tmp_path):
 @pytest.mark.parametrize(
     "waivers",
     [
-        [waiver("KY-*", "orders")],
+        [waiver("*", "orders")],
         [waiver("KY-01", CLUSTER)],
         [waiver("KY-01", "cards"), waiver("KY-01", "pin?")],
         [waiver("KY-01", days=-1), waiver("KY-01")],
@@ -104,5 +104,8 @@ def test_the_waiver_of_a_key_that_passes_covers_no_other_key(audit):
     assert audit("KY-01", waiver("KY-*", "orders"), last_key=namesake).code == ExitCode.NO
 
 
-def test_the_waiver_of_deleted_keys_does_not_pass_to_a_cluster_that_is_named_like_them(audit):
-    assert audit("KY-01", waiver("KY-01", "ord*")).code == ExitCode.NO
+@pytest.mark.parametrize("about", ["orders", "ord*", "cl*"])
+def test_the_waiver_of_deleted_keys_does_not_pass_to_a_cluster_that_is_named_like_them(audit, about):
+    ran = audit("KY-01", waiver("KY-01", about))
+    assert ran.code == ExitCode.NO
+    assert "set about to its id" in " ".join((ran.out + ran.err).split())

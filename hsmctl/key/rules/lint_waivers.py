@@ -27,7 +27,7 @@ def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Se
     expired: dict[Waiver, None] = {}
 
     def waive(rule_id: str, says: str, name: str, kind: str = "") -> bool:
-        waiver = longest_waiver(waivers, rule_id, (name, kind, *place_names))
+        waiver = longest_waiver(waivers, rule_id, (name, kind), place_names)
         if waiver is None:
             return False
         if waiver.until < today:
@@ -64,8 +64,12 @@ def apply_waivers(result: LintResult, waivers: Sequence[Waiver], place_names: Se
 
 def _idle_warnings(result: LintResult, waivers: Sequence[Waiver], place_names: Sequence[str]) -> list[str]:
     """Name the waivers that match nothing. One of a rule that passes here may be meant for another cluster."""
-    warnings = unknown_rule_warnings((waiver for waiver in waivers if waiver.rule.upper().startswith("KY")), RULES)
+    warnings = unknown_rule_warnings((waiver for waiver in waivers if waiver.is_for_keys), RULES)
     open_rules = [judged.rule.rule_id for judged in result.rules if judged.broken or judged.unjudged or judged.gap]
-    known_names = [UNKNOWN_AGE, *place_names, *(name for group in result.waived for name in group.names)]
-    idle = (waiver for waiver in waivers if any(map(waiver.is_for, open_rules)) and not waiver.covers(known_names))
+    known_names = [UNKNOWN_AGE, *(name for group in result.waived for name in group.names)]
+    idle = (
+        waiver
+        for waiver in waivers
+        if any(map(waiver.is_for, open_rules)) and not waiver.covers(known_names, place_names)
+    )
     return warnings + [waiver.unmatched_warning for waiver in idle]

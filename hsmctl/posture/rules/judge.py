@@ -180,8 +180,10 @@ def waiver_warnings(
         own_results = [result for result in results if waiver.is_for(result.rule.rule_id)]
         observations = [observation for result in own_results for observation in result.observations]
         names = [UNKNOWN_AGE, *(observation.about for observation in observations)]
-        names += [name for result in own_results for name in (result.scope, cluster_names.get(result.scope, ""))]
-        if waiver.covers(names) or any(observation.waiver == waiver.terms for observation in observations):
+        places = [result.scope for result in own_results]
+        if not waiver.is_for_keys:
+            places += [cluster_names.get(result.scope, "") for result in own_results]
+        if waiver.covers(names, places) or any(observation.waiver == waiver.terms for observation in observations):
             continue
         if any(has_all_clusters or result.outcome in OPEN_OUTCOMES for result in own_results):
             warnings.append(waiver.unmatched_warning)

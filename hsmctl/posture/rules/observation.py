@@ -93,7 +93,7 @@ def with_waiver(
     observation: Observation, rule_id: str, scope_names: Sequence[str], waivers: Sequence[Waiver], now: datetime
 ) -> Observation:
     """Return the observation as waived, if a waiver that has not expired covers it; an expired one is mentioned."""
-    waiver = longest_waiver(waivers, rule_id, (observation.about, *scope_names))
+    waiver = longest_waiver(waivers, rule_id, [observation.about], scope_names)
     if waiver is None or observation.outcome not in OPEN_OUTCOMES:
         return observation
     if now.date() <= waiver.until:
