@@ -194,7 +194,7 @@ class PasswordChanges(Service):
         """Return the password that a step sets; a generated one is saved first."""
         user = RoleInputs.of(step.inputs)
         if user.rotate and FINGERPRINT in earlier_results:
-            return (yield from self.use(PasswordRotation).staged(self._storage(step), earlier_results[FINGERPRINT]))
+            return (yield from self._staged(step, earlier_results))
         # In the plans of earlier versions, the step that sets a pending password also saves it.
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         return (yield from self.use(Passwords).provided(user.sink, user.name, cluster_id, pending=bool(user.rotate)))
@@ -358,7 +358,12 @@ class PasswordChanges(Service):
         copy = yield from self.use(PasswordRotation).keep(storage, suffix)
         return {KEPT_IN: copy.says}
 
+    def _staged(self, step: Step, earlier_results: StepResults) -> Wait[Secret]:
+        suffix = RotationInputs.of(step.inputs).copy_suffix
+        return self.use(PasswordRotation).staged(self._storage(step), earlier_results[FINGERPRINT], suffix)
+
     def _stage(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        self.use(PasswordRotation).check_not_overtaken(self._storage(step), RotationInputs.of(step.inputs).copy_suffix)
         password = yield from self.use(PasswordRotation).stage(
             self._storage(step), keep_stale=KEPT_IN in earlier_results
         )
@@ -421,7 +426,7 @@ class PasswordChanges(Service):
         user = RoleInputs.of(step.inputs)
         storage = self._storage(step)
         if FINGERPRINT in earlier_results:
-            password = yield from self.use(PasswordRotation).staged(storage, earlier_results[FINGERPRINT])
+            password = yield from self._staged(step, earlier_results)
         else:
             password = yield from self.use(Passwords).visible(storage.pending(), storage.pending().read)
         results: StepResults = {}

@@ -7,12 +7,14 @@ be an earlier password that has leaked.
 from __future__ import annotations
 
 import secrets
+from contextlib import suppress
 from datetime import datetime
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import REPLACED_SUFFIX, Secret
-from hsmctl.change.rules.operation import OperationState, StepRecord
+from hsmctl.change.rules.operation import OperationFailed, OperationState, StepRecord
 from hsmctl.connection import Service
 from hsmctl.password.io.storage import PasswordStorage
 from hsmctl.password.passwords import Passwords, new_password
@@ -94,11 +96,25 @@ class PasswordRotation(Service):
                 return next((record for record in operation.steps if record.changed), None)
         return None
 
-    def staged(self, storage: PasswordStorage, expected_fingerprint: str) -> Wait[Secret]:
+    def check_not_overtaken(self, storage: PasswordStorage, copy_suffix: str) -> None:
+        """End an operation whose store no longer has the password that it copied under this suffix.
+
+        Raises:
+            OperationFailed: another change has put its password there.
+        """
+        old_password = None
+        with suppress(Denied):  # a role may write copies without reading them
+            old_password = storage.copy(copy_suffix).read() if copy_suffix else None
+        if old_password is not None and storage.read() not in (None, old_password):
+            why = "the password was changed elsewhere while this operation was interrupted, so the operation is closed"
+            fix = "check that the stored password works: " + Command("sync check", cluster=SAME_CLUSTER)
+            raise OperationFailed(storage.says, why, fix)
+
+    def staged(self, storage: PasswordStorage, expected_fingerprint: str, copy_suffix: str) -> Wait[Secret]:
         """Return the password with this fingerprint: pending, or already in place.
 
         Raises:
-            Conflict: another password is pending.
+            Conflict: another password is pending, or as `check_not_overtaken`.
             Unreachable: the store does not show it.
         """
         pending = storage.pending()
@@ -108,13 +124,15 @@ class PasswordRotation(Service):
                 password = place.read()
                 if password is not None and fingerprint(password) == expected_fingerprint:
                     return password
+            self.check_not_overtaken(storage, copy_suffix)
             return None
 
         try:
             return (yield from self.use(Passwords).visible(pending, read_own))
         except Unreachable as error:
             if pending.read() is None:
-                raise
+                fix = "resume it later; if the password was changed elsewhere, abandon the operation"
+                raise Unreachable(error.what, error.why, fix) from error
             why = "it no longer holds the password that this operation saved"
             raise Conflict(pending.says, why, "abandon the operation, and change the password again") from error
 

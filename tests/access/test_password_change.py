@@ -314,6 +314,16 @@ def test_another_operations_pending_password_is_not_taken(vault: Vault) -> None:
     assert vault.password("crypto_user") == Secret(ADMIN_PASSWORD)
 
 
+@pytest.mark.parametrize("last_step", [1, 2, 3])
+def test_a_change_that_a_colleague_has_overtaken_ends(any_vault: Vault, last_step: int) -> None:
+    any_vault.change("crypto_user")
+    any_vault.forget_journal_after("step-done", last_step)
+    any_vault.storage("crypto_user").replace(Secret(LEAKED))
+    assert "changed elsewhere" in any_vault.resume(5).err
+    assert any_vault.storage("crypto_user").read() == Secret(LEAKED)
+    assert any_vault.journal.written[-1]["kind"] == "operation-abandoned"
+
+
 def test_a_pending_password_that_aws_does_not_show_is_not_done(vault: Vault) -> None:
     vault.change("crypto_user")
     vault.forget_journal_after("step-done", 2)
