@@ -10,11 +10,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
-from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Reader, Runner, check_preconditions
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
@@ -88,6 +89,16 @@ class _Access:
     warnings: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, kw_only=True)
+class _LabelClaim(Inputs):
+    """The label that a rotation gives its new key, and which keys may have it meanwhile."""
+
+    claimed_label: str = ""
+    """In hexadecimal; empty in the steps that do not check it, and in the plans of earlier versions."""
+    allowed_ids: tuple[str, ...] = ()
+    """The ids of the new key and of the objects that had the label when the plan was made, each as `_id_word`."""
+
+
 class KeyRotation(Service):
     """Plans and runs rotations."""
 
@@ -120,7 +131,7 @@ class KeyRotation(Service):
         access = self._access(replica, old, old_label or label, seconds)
         if access.wanted.has_quorum:
             generate_words(spec, access.wanted)  # refuses a type or label that cloudhsm-cli is not given
-        create = create_step(spec, old, token_inputs, access.wanted)
+        create = _with_claim(create_step(spec, old, token_inputs, access.wanted), spec.label, [spec.key_id])
         (shared,) = (identity for identity in identities if identity.object_class is not ObjectClass.PUBLIC)
         sharing = [_share_step(shared, user, token_inputs) for user in access.wanted.users]
         needed_for = None
@@ -163,12 +174,13 @@ class KeyRotation(Service):
             UsageError: cloudhsm-cli cannot be given one of the labels.
         """
 
-        def look(replica: Replica, token: Token) -> tuple[dict[Key, bytes], list[Precondition]]:
+        def look(replica: Replica, token: Token) -> tuple[dict[Key, bytes], list[Precondition], list[bytes]]:
             key = find_one(token, name, _ROTATABLE, replica.name)
             retired = _retired_labels(key, related_keys(token, key), old_label.encode(errors="surrogateescape"))
-            return retired, _free_labels(replica, token, retired.values(), "--rename-old")
+            holder_ids = [holder.identity.key_id for holder in token.objects.find({"label": key.identity.label})]
+            return retired, _free_labels(replica, token, retired.values(), "--rename-old"), holder_ids
 
-        retired, free = self.connection.token_opener.look(scope.replicas, seconds, look)
+        retired, free, holder_ids = self.connection.token_opener.look(scope.replicas, seconds, look)
         if not old_label:
             free[0].check()
         temporary = f"hsmctl-rotating-{secrets.token_hex(4)}"
@@ -200,12 +212,19 @@ class KeyRotation(Service):
             f"what the old key encrypted, wrapped or signed then needs {old_label}, "
             "and its certificates do not fit the new key"
         )
+        # Checked again after the new key has the label: of two rotations at once, at least one then sees the other.
+        allowed_ids = [*holder_ids, spec_of_inputs(create.inputs).key_id]
+        retiring = [step for renaming in renamings for step in renaming.steps]
+        parts = (rotation.steps, take_over, retiring)
+        claiming_parts = [
+            (*(_with_claim(step, old.label, allowed_ids) for step in part[:1]), *part[1:]) for part in parts
+        ]
         return replace(
             rotation,
             title=self.use(PlannedTokens).title(
                 f"rotate {old} and rename the old key to {old_label}", scope.replicas[0]
             ),
-            steps=(*rotation.steps, *take_over, *(step for renaming in renamings for step in renaming.steps)),
+            steps=tuple(step for part in claiming_parts for step in part),
             preconditions=self._without_unproved_ticks(scope.replicas[0], free, preconditions),
             warnings=(*rotation.warnings[:-1], warning),  # the last one advises to switch programs to the new label
         )
@@ -271,11 +290,14 @@ class KeyRotation(Service):
     @property
     def runners(self) -> Mapping[str, Runner]:
         """Return the runner of each step of these plans."""
-        runner = Runner(run=self._make, look=self._look, uses=token_uses)
+        making = Runner(run=self._make, look=self._look, before=self._check_claim, uses=token_uses)
+        renaming = Runner(run=self._rename, look=self._look_renamed, before=self._check_claim, uses=change_uses)
+        changing = replace(self.use(KeyChange).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
         return {
-            KeyAction.MAKE_KEY: runner,
-            KeyAction.MAKE_QUORUM_KEY: runner,
-            KeyAction.RENAME_NEW_KEY: Runner(run=self._rename, look=self._look_renamed, uses=change_uses),
+            KeyAction.MAKE_KEY: making,
+            KeyAction.MAKE_QUORUM_KEY: making,
+            KeyAction.RENAME_NEW_KEY: renaming,
+            KeyAction.CHANGE_KEY: changing,
         }
 
     @property
@@ -297,6 +319,22 @@ class KeyRotation(Service):
             )
         return still_same_users(planned, old, new_keys[0])
 
+    def _check_claim(self, step: Step, results: StepResults) -> StepResults:
+        """Refuse to go on if another key has got the label that this rotation gives its new key."""
+        claim = _LabelClaim.of(step.inputs)
+        if not claim.claimed_label:
+            return {}
+        label = bytes.fromhex(claim.claimed_label)
+        with self.use(PlannedTokens).opened_for(step, results) as (_, token):
+            holders = token.objects.find({"label": label})
+        for holder in holders:
+            if holder.identity.object_class in _ROTATABLE and _id_word(holder.identity.key_id) not in claim.allowed_ids:
+                why = f"{uri_of(holder.identity)} is new since this plan was made, as after another rotation"
+                listing = Command("key list", cluster=SAME_CLUSTER)
+                fix = "see which keys have the label, and abandon this operation if it is open: " + listing
+                raise Conflict(f"another key has got the label {text(label)}", why, fix)
+        return {}
+
     def _make(self, step: Step, results: StepResults) -> Wait[StepResults]:
         spec = spec_of_inputs(step.inputs)
         yield f"creating {text(spec.label)}"
@@ -306,6 +344,10 @@ class KeyRotation(Service):
         created = self.use(Keys).generate(replicas, spec, seconds=seconds_left(), access=access)
         if access.has_quorum:
             self.use(NewKeyAccess).share(replicas[0], created.keys[0], access)
+        try:
+            self._check_claim(step, results)
+        except Conflict as error:  # the step has changed something, so it must not count as refused
+            raise Partial(error.what, error.why, error.hint) from error
         return {"made": uri_of(new_identities(spec)[0])}
 
     def _look(self, step: Step, results: StepResults) -> StepResults | None:
@@ -317,6 +359,7 @@ class KeyRotation(Service):
             # Programs can have used the key since the operation was interrupted, so it is never deleted here.
             if len(narrowed_to_spec(token, created, spec, delete=False)) < len(new_identities(spec)):
                 return None
+        self._check_claim(step, results)
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
         return {"made": uri_of(new_identities(spec)[0])}
 
@@ -367,6 +410,17 @@ class KeyRotation(Service):
         if renamed.object_class is ObjectClass.PUBLIC:
             return {}
         return {"made": uri_of(renamed)}
+
+
+def _with_claim(step: Step, label: bytes, allowed_ids: Iterable[bytes]) -> Step:
+    """Return the step with the check that only keys with these ids have this label."""
+    claim = _LabelClaim(claimed_label=label.hex(), allowed_ids=tuple(map(_id_word, allowed_ids)))
+    return replace(step, inputs={**step.inputs, **claim.stored()})
+
+
+def _id_word(key_id: bytes) -> str:
+    """Return an id as a word, also if it is empty."""
+    return f"0x{key_id.hex()}"
 
 
 def _free_labels(replica: Replica, token: Token, labels: Iterable[bytes], option: str) -> list[Precondition]:
