@@ -8,7 +8,7 @@ from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import Cluster, ClusterState, existing_clusters
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import ID_PREFIX
-from hsmctl.base.settings.hints import ClusterSection
+from hsmctl.base.settings.hints import NAME, SECTION_NAME, ClusterSection, config_unset
 from hsmctl.base.text_format import some
 
 
@@ -53,13 +53,26 @@ def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> 
             continue
         named = [cluster for cluster in existing if cluster.name == key]
         if not named:
-            warnings.append(
-                f"the section cluster.{key} matches no cluster here, so its settings were not used (clusters: {names})"
-            )
+            says = f"the section cluster.{key} matches no cluster here, so its settings were not used"
+            warnings.append(f"{says} (clusters: {names}); " + _fix_of_unmatched(context, key, existing))
         elif all(cluster.cluster_id in context.cluster for cluster in named):
             by_id = some([f"cluster.{cluster.cluster_id}" for cluster in named])
             warnings.append(f"the section cluster.{key} was not used, because {by_id} applies; move its settings there")
     return tuple(warnings)
+
+
+def _fix_of_unmatched(context: Context, key: str, clusters: Sequence[Cluster]) -> str:
+    """The command that gives a section to the cluster that has none, or else removes it."""
+    removal = "if its cluster is gone: " + config_unset(f"cluster.{key}")
+    candidates = [
+        new_section(context, cluster).name
+        for cluster in clusters
+        if cluster.cluster_id not in context.cluster and not _uses_section_by_name(context, cluster)
+    ]
+    if not candidates or key.startswith(ID_PREFIX):
+        return removal
+    new_name = candidates[0] if len(candidates) == 1 else NAME
+    return "if its cluster was renamed: " + ClusterSection(key).command({SECTION_NAME: new_name}) + "; " + removal
 
 
 def _uses_section_by_name(context: Context, cluster: Cluster) -> bool:

@@ -11,13 +11,14 @@ import stat
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from hsmctl.base.errors import Denied, HsmctlError, Partial, explained
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings.clusters import unassigned_clients
 from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.loader import LAB, config_path, config_text, context_from
 from hsmctl.base.settings.typed import typed_value
@@ -26,6 +27,9 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS, NewSettings
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
+
+if TYPE_CHECKING:
+    from hsmctl.base.settings.editor import ConfigFile
 
 _NOT_SAVED = "not_saved"
 
@@ -53,7 +57,7 @@ class SavedContext(Inputs):
             mode = path.stat().st_mode
         if not (stat.S_ISREG(mode) and mode & stat.S_IWUSR and os.access(path.resolve().parent, os.W_OK)):
             raise Denied(self.file, "it cannot be changed", "omit --save")
-        ConfigFile(path, config_text(path)).set(self.context, new.dotted, add=new.add, like=new.like)
+        self._edit(ConfigFile(path, config_text(path)), new)
 
     def save(self, new: NewSettings) -> None:
         """Write the settings."""
@@ -61,11 +65,19 @@ class SavedContext(Inputs):
 
         self.check(new)  # the editor would create a missing file
         with editing(Path(self.file)) as file:
+            self._edit(file, new)
+
+    def _edit(self, file: ConfigFile, new: NewSettings) -> None:
+        if new.removes and new.section:
+            file.unset(self.context, f"cluster.{new.section.name}")
+        else:
             file.set(self.context, new.dotted, add=new.add, like=new.like)
 
 
 def with_save_step(plan: Plan, target: SavedContext) -> Plan:
     """The plan with the step that saves its settings. It comes before the last, whose check may fail.
+
+    A section is renamed or removed only after all steps, when that has happened to its cluster.
 
     Raises:
         HsmctlError: they could not be saved.
@@ -75,10 +87,12 @@ def with_save_step(plan: Plan, target: SavedContext) -> Plan:
     target.check(plan.settings)
     step = Step(
         action=SAVE_SETTINGS,
-        says=f"save {plan.settings.about} in the context {target.context}",
+        says=f"{plan.settings.action} {target.context}",
         effect=Effect.WAIT,
         inputs=target.stored() | plan.settings.stored(),
     )
+    if plan.settings.removes or plan.settings.new_section_name:
+        return replace(plan, steps=(*plan.steps, step))
     return replace(plan, steps=(*plan.steps[:-1], step, plan.steps[-1]))
 
 
@@ -106,7 +120,7 @@ def saving_playbook(playbook: Playbook, use: Callable[[NewSettings], None]) -> P
     def check_result(plan: Plan, results: StepResults) -> None:
         playbook.check_result(plan, results)
         if plan.settings and _NOT_SAVED in results:
-            what = f"the change is done, but hsmctl could not save {plan.settings.about}"
+            what = f"the change is done, but hsmctl could not {plan.settings.action}"
             raise Partial(what, results[_NOT_SAVED], plan.settings.command)
 
     return replace(playbook, runners={**playbook.runners, SAVE_SETTINGS: Runner(save)}, check_result=check_result)
@@ -123,8 +137,21 @@ def context_with(context: Context, new: NewSettings | None) -> Context:
         return context
     if new.section is None:
         return replace(context, **_changes(context, context, new))
+    if new.removes or new.new_section_name:
+        return replace(context, cluster=_with_moved_section(context.cluster, new.section, new.new_section_name))
     own = context.cluster.get(new.section.name) or context.cluster.get(new.like) or ClusterEntry()
     return replace(context, cluster={**context.cluster, new.section.name: replace(own, **_changes(context, own, new))})
+
+
+def _with_moved_section(
+    sections: Mapping[str, ClusterEntry], section: ClusterSection, new_name: str
+) -> dict[str, ClusterEntry]:
+    """The sections after one was renamed, or copied from the one that it is like; without `new_name`, removed."""
+    moved_sections = dict(sections)
+    entry = moved_sections.pop(section.name, None) or sections.get(section.like)
+    if entry and new_name:
+        moved_sections[new_name] = entry
+    return moved_sections
 
 
 def _changes(context: Context, own: Context | ClusterEntry, new: NewSettings) -> dict[str, Any]:

@@ -190,8 +190,14 @@ def _say_plan(session: Session, plan: Plan) -> None:
 def _with_saving(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
     from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 
+    target = SavedContext.current(session.connection.settings, session.environ)
     if options.save:
-        return with_save_step(plan, SavedContext.current(session.connection.settings, session.environ))
+        return with_save_step(plan, target)
+    if plan.settings and plan.settings.new_section_name:  # without its section the cluster could not be checked
+        try:
+            return with_save_step(plan, target)
+        except HsmctlError:
+            return with_save_advice(plan)
     if options.dry_run:
         return with_save_advice(plan)
     return plan

@@ -39,6 +39,7 @@ from hsmctl.cluster.rules.hsm_steps import check_created
 from hsmctl.cluster.rules.safety_checks import MIGRATION_LIMIT, existing_hsms, has_keys, supports_type
 from hsmctl.cluster.rules.zone_doubts import unlisted_reason
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+from hsmctl.cluster.section_changes import SectionChanges
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 from hsmctl.password.history import ReplacedPasswords
@@ -173,7 +174,8 @@ class Clusters(Service):
             inputs=DeletedCluster(name=cluster.name, security_group=cluster.security_group).stored(),
             permissions=DESCRIBES,
         )
-        return self.connection.plan("cluster", f"delete {name}", cluster, (delete, wait))
+        plan = self.connection.plan("cluster", f"delete {name}", cluster, (delete, wait))
+        return self.use(SectionChanges).add_deletion(plan, cluster)
 
     def plan_retention(self, cluster: Cluster, days: int) -> Plan:
         """Change the backup retention.
@@ -271,7 +273,8 @@ class Clusters(Service):
             inputs=tag_inputs(tags),
             permissions=("cloudhsm:TagResource",),
         )
-        return self.connection.plan("cluster", f"tag {cluster.cluster_id}", cluster, (step,))
+        plan = self.connection.plan("cluster", f"tag {cluster.cluster_id}", cluster, (step,))
+        return self.use(SectionChanges).add_renaming(plan, cluster, {**cluster.tags, **tags})
 
     def plan_untag(self, cluster: Cluster, names: Sequence[str]) -> Plan:
         """Remove tags from a cluster."""
@@ -281,7 +284,9 @@ class Clusters(Service):
             inputs=tag_inputs(dict.fromkeys(names, "")),
             permissions=("cloudhsm:UntagResource",),
         )
-        return self.connection.plan("cluster", f"untag {cluster.cluster_id}", cluster, (step,))
+        plan = self.connection.plan("cluster", f"untag {cluster.cluster_id}", cluster, (step,))
+        kept_tags = {name: value for name, value in cluster.tags.items() if name not in names}
+        return self.use(SectionChanges).add_renaming(plan, cluster, kept_tags)
 
     def wait(self, cluster_id: str, done: Callable[[Cluster], bool], seconds: float) -> Wait[Cluster]:
         """Check a cluster until `done` is true, for at most this many seconds.

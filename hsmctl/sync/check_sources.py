@@ -97,4 +97,4 @@ def _compares_tokens(context: Context, cluster_id: str | None) -> bool:
 
 def required_users(context: Context) -> RequiredUsers:
     """Return whose keys the settings of one cluster want listed."""
-    return RequiredUsers.of(context.checked_users, context.count_only_users)
+    return RequiredUsers.of(context.checked_users, (*context.count_only_users, *context.retired_users))

@@ -218,6 +218,8 @@ class _Review:
         settings = self._session.connection.settings
         if settings.context.kind is ContextKind.LAB:
             return plan
+        if plan.settings and plan.settings.removes:  # a restored cluster would need them again
+            return with_save_advice(plan)
         other_contexts = self._screen.hsmctl_app.other_contexts
         environ = other_contexts.command.environ if other_contexts else os.environ
         try:

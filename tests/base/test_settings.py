@@ -89,7 +89,7 @@ def test_every_field_of_a_context_is_read(environ: dict[str, str], tmp_path: Pat
 
 def test_keys_of_a_context_a_token_and_a_client_are_their_fields() -> None:
     lab_only = {"access_key_id", "secret_access_key_file", "closed_groups", "workload"}
-    cluster_only = {"count_only", "min_hsms", "min_azs"}
+    cluster_only = {"count_only", "min_hsms", "min_azs", "retired_users"}
     context = {field.name for field in fields(Context)} - {"name", "secret_access_key", *lab_only, *cluster_only}
     assert set(keys.CONTEXT_KEYS) == context
     assert set(keys.LAB_KEYS) == context | lab_only

@@ -56,6 +56,7 @@ def set_values(session: Session, words: tuple[str, ...], like: str, *, add: bool
 
     `hsmctl help configuration` lists the keys. Those of a client, a token or a cluster are written
     clients.NAME.KEY, tokens.NAME.KEY and cluster.NAME.KEY; a new NAME is added. Lists are separated by commas.
+    Setting cluster.NAME.name renames that section.
 
     A password is given by its place: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER,
     'command:PROGRAM ARGS', fd:N or prompt.
@@ -195,7 +196,12 @@ def _check_user_names(settings: Mapping[str, str]) -> None:
 
     for name, text in settings.items():
         key = parse_key(name)
-        if key.parts[0] not in ("clients", "tokens") and key.parts[-1] in ("user", "crypto_users", "count_only_users"):
+        if key.parts[0] not in ("clients", "tokens") and key.parts[-1] in (
+            "user",
+            "crypto_users",
+            "count_only_users",
+            "retired_users",
+        ):
             value = typed_value(key, text)
             for user in value if isinstance(value, list) else [value]:
                 try:

@@ -66,6 +66,8 @@ class Context:
     """Further crypto users whose keys a sync check must list; a password that `passwords` lacks is asked for."""
     count_only_users: tuple[str, ...] = ()
     """The crypto users whose keys need not be listed; they are then compared by count."""
+    retired_users: tuple[str, ...] = ()
+    """The users who are meant to stay locked, whose keys are compared by count; only a cluster's section sets it."""
     customer_ca: Path | None = None
     hardware_roots: tuple[Path, ...] = ()
     """PEM files of the AWS root and the manufacturer root certificates, which verify the certificates of HSMs."""

@@ -150,6 +150,7 @@ def _with_table(context: Context, entry: ClusterEntry) -> Context:
         admin_keys={**context.admin_keys, **entry.admin_keys},
         crypto_users=context.crypto_users if entry.crypto_users is None else entry.crypto_users,
         count_only_users=(*context.count_only_users, *entry.count_only_users),
+        retired_users=entry.retired_users,
         customer_ca=entry.customer_ca or context.customer_ca,
         clients=clients,
         count_only=bool(entry.count_only),

@@ -27,6 +27,7 @@ from hsmctl.base.private_files import atomic_writer, private_folder
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context, Flags
 from hsmctl.base.settings.check import problems
+from hsmctl.base.settings.hints import SECTION_NAME
 from hsmctl.base.settings.keys import NAMED_BY, UI, Key, Kind, dotted, parse_key
 from hsmctl.base.settings.loader import LAB, contexts_in
 from hsmctl.base.settings.toml_text import KeyPath, TomlText
@@ -118,6 +119,9 @@ class ConfigFile:
     def set(self, context: str, settings: Mapping[str, str], *, add: bool = False, like: str = "") -> None:
         """Make settings, as `hints.config_set` takes them; a client, token or cluster that is new is added."""
         for name, text in settings.items():
+            if section := renamed_section(name):
+                self._rename_section(context, section, text, like)
+                continue
             key = parse_key(name)
             value = typed_value(key, text)
             _check_value(key, value, self.path)
@@ -154,6 +158,28 @@ class ConfigFile:
                 self._remove(path[:length])
         if path[0] == "context" and context not in self._text.document().get("context", {}):
             self._text.add_section(path[:2], {})  # its last dotted key is gone
+
+    def _rename_section(self, context: str, name: str, new_name: str, like: str) -> None:
+        """Rename a cluster's section; with `like`, it is first made as a copy."""
+        key = Key(("cluster", name), Kind.MEMBER)
+        path = self._path_of(context, key)
+        new_path = (*path[:-1], new_name)
+        _check_value(
+            Key((*key.parts, SECTION_NAME), Kind.TEXT), typed_value(Key(key.parts, Kind.TEXT), new_name), self.path
+        )
+        if like:
+            self._add_member(context, key, like)
+        self._check_member(context, key, path)
+        if new_name == name:
+            return
+        if self._value(new_path) is not None:
+            raise UsageError(f"cluster.{new_name}", "that section exists", "choose another name, or remove it first")
+        if self._text.rename(path, new_name):
+            self._parent(path)[new_name] = self._parent(path).pop(name)
+            self._check_meaning()
+        else:
+            self._add_table(new_path, self._value(path))
+            self._remove(path)
 
     def _warn_of_kept_password(self, path: KeyPath, user: str) -> None:
         """Warn if the user changes and the password stays: another user's would count towards locking this one."""
@@ -288,6 +314,14 @@ class ConfigFile:
             is_right = False
         if not is_right:
             raise Conflict(str(self.path), "this change does not fit the way it is written", "make it in an editor")
+
+
+def renamed_section(key: str) -> str:
+    """Return the NAME of a key `cluster.NAME.name`; empty for any other key."""
+    section, _, last_part = key.rpartition(".")
+    if last_part == SECTION_NAME and section.startswith("cluster.") and parse_key(key).kind is Kind.MEMBER:
+        return str(parse_key(section).parts[1])
+    return ""
 
 
 def context_name_for(profile: str | None) -> str:

@@ -91,6 +91,7 @@ class ClusterEntry:
     crypto_users: tuple[str, ...] | None = None
     count_only_users: tuple[str, ...] = ()
     """In addition to the context's."""
+    retired_users: tuple[str, ...] = ()
     customer_ca: Path | None = None
     clients: tuple[str, ...] | None = None
     """Names of the context's client hosts, in the order in which they are asked."""

@@ -19,6 +19,8 @@ INSTANCE = Blank("INSTANCE")
 CLUSTER_ID = Blank("CLUSTER_ID")
 PASSWORD_SOURCE = Blank("secretsmanager:NAME")
 STATE_URL = Blank("s3://BUCKET/PREFIX")
+SECTION_NAME = "name"
+"""Setting this key of a cluster's section renames the section."""
 _EXAMPLES: Mapping[Kind, str] = {
     Kind.TEXT: Blank("TEXT"),
     Kind.TEXTS: NAMES,

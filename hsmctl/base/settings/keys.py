@@ -125,6 +125,7 @@ CLUSTER_KEYS: Keys = {
     "count_only": Kind.FLAG,
     "min_hsms": Kind.HSM_COUNT,
     "min_azs": Kind.HSM_COUNT,
+    "retired_users": Kind.TEXTS,
 }
 ACCOUNT_KEYS: Keys = {"profile": Kind.TEXT, "role": Kind.TEXT, "external_id": Kind.TEXT}
 WAIVER_KEYS: Keys = {"rule": Kind.TEXT, "reason": Kind.TEXT, "until": Kind.DATE, "about": Kind.TEXT}

@@ -117,6 +117,26 @@ class TomlText:
                 texts.append(statement.text)
         self.text = "".join(texts)
 
+    def rename(self, path: KeyPath, name: str) -> bool:
+        """Give a table another last key where it stands; False, and no change, unless only headers name it."""
+        statements = self._statements()
+        if any(
+            _is_within(statement.path, path) and not _is_within(statement.section, path) for statement in statements
+        ):
+            return False
+        if _holder(statements, path) is not None:
+            return False
+        texts = []
+        for statement in statements:
+            text = statement.text
+            if statement.is_header and _is_within(statement.section, path):
+                keys = (*path[:-1], name, *statement.section[len(path) :])
+                header = f"[{tomlkit.key([str(key) for key in keys]).as_string()}]"
+                text = statement.indent + "  ".join([header, *comments(text)]) + _first_line_end(text)
+            texts.append(text)
+        self.text = "".join(texts)
+        return True
+
     def _change_within(self, statements: Sequence[_Statement], index: int, path: KeyPath, value: object) -> None:
         """Set a part of the value of one statement, or all of it; None removes the part."""
         statement = statements[index]

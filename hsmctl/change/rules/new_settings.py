@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Self
 
 from hsmctl.base.command import Command
-from hsmctl.base.settings.hints import ClusterSection, config_set
+from hsmctl.base.settings.hints import SECTION_NAME, ClusterSection, config_set, config_unset
 
 SAVE_SETTINGS = "save-settings"
 """The action of the step that writes them to the configuration."""
@@ -27,6 +27,20 @@ class NewSettings:
     """None for the context itself."""
     add: bool = False
     """Whether lists are extended."""
+    removes: bool = False
+    """Whether the section is removed instead; `about` then follows "remove"."""
+
+    @property
+    def new_section_name(self) -> str:
+        """The name that the section gets because its cluster is renamed; empty for other settings."""
+        return self.values.get(SECTION_NAME, "")
+
+    @property
+    def action(self) -> str:
+        """What saving them does."""
+        if self.removes:
+            return f"remove {self.about} from the context"
+        return f"save {self.about} in the context"
 
     @property
     def dotted(self) -> Mapping[str, str]:
@@ -41,12 +55,14 @@ class NewSettings:
     @property
     def command(self) -> Command:
         """The command that saves them."""
+        if self.removes and self.section:
+            return config_unset(f"cluster.{self.section.name}")
         return config_set(self.dotted, add=self.add, like=self.like)
 
     @property
     def advice(self) -> str:
         """The warning for as long as they are not saved."""
-        return f"to save {self.about} in the context: " + self.command
+        return f"to {self.action}: " + self.command
 
     def stored(self) -> dict[str, str]:
         """The inputs of a step."""
@@ -63,4 +79,7 @@ class NewSettings:
         if record is None:
             return None
         section = record["section"] and ClusterSection(record["section"]["name"], record["section"]["like"])
-        return cls(about=record["about"], values=dict(record["values"]), section=section, add=record["add"])
+        removes = bool(record.get("removes"))
+        return cls(
+            about=record["about"], values=dict(record["values"]), section=section, add=record["add"], removes=removes
+        )

@@ -12,7 +12,15 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, waited
+from hsmctl.cli.change import (
+    ChangeOptions,
+    changes,
+    override_options,
+    run_change,
+    saves_settings,
+    updates_clients,
+    waited,
+)
 from hsmctl.cli.parameters import CLUSTER_NAME, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
@@ -104,8 +112,12 @@ def create(session: Session, new: NewCluster, backup: str, waivers: Waivers, opt
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @override_options("--allow-no-backup")
 @changes
+@saves_settings
 def delete(session: Session, cluster: str | None, waivers: Waivers, options: ChangeOptions) -> int:
-    """Delete a cluster that has no HSMs. The result lists what is left, such as its backups."""
+    """Delete a cluster that has no HSMs. The result lists what is left, such as its backups.
+
+    --save also removes its section from the context.
+    """
     return run_change(
         session,
         options,
@@ -151,7 +163,7 @@ def wait(session: Session, cluster: str | None, state: str) -> int:
 @click.argument("tags", nargs=-1, required=True, metavar="NAME=VALUE...")
 @changes
 def tag(session: Session, cluster: str, tags: tuple[str, ...], options: ChangeOptions) -> int:
-    """Set tags of a cluster."""
+    """Set tags of a cluster. If it gets another Name, its section of the context is renamed too."""
     return run_change(
         session,
         options,

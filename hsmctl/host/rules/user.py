@@ -7,8 +7,8 @@ later cloudhsm-cli are kept unchanged, and every word that is not known to be go
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -56,6 +56,8 @@ class HsmUser:
     """full, inconsistent, or unknown."""
     more: Mapping[str, object] = field(default_factory=dict)
     """Other members of the answer, unchanged."""
+    is_retired: bool = False
+    """Whether the settings say that it is meant to stay locked. Only checks and listings set it, never a change."""
 
     @property
     def healthy(self) -> bool:
@@ -132,12 +134,18 @@ _WORDS: Mapping[Trouble, str] = {
 _TROUBLED: Mapping[Trouble, Callable[[HsmUser], bool]] = {
     Trouble.ROLE: lambda user: user.role == INCONSISTENT,
     Trouble.COVERAGE: lambda user: user.coverage not in (FULL, UNKNOWN),
-    Trouble.LOCKED: lambda user: user.locked == "true",
+    Trouble.LOCKED: lambda user: user.locked == "true" and not user.is_retired,
     Trouble.LOCKED_SOMEWHERE: lambda user: user.locked not in ("true", "false", UNKNOWN),
     Trouble.MFA: lambda user: user.mfa not in ("", ENABLED),
     Trouble.QUORUM: lambda user: user.quorum not in ("", ENABLED),
     Trouble.UNKNOWN: lambda user: UNKNOWN in (user.role, user.locked, user.coverage),
 }
+
+
+def with_retired(users: Iterable[HsmUser], retired_names: Iterable[str]) -> tuple[HsmUser, ...]:
+    """The users, of whom those with these names have no trouble for being locked on every HSM."""
+    names = {name.lower() for name in retired_names}
+    return tuple(replace(user, is_retired=user.name.lower() in names) for user in users)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
