@@ -75,7 +75,7 @@ class KmsKeyReader(Service):
     def _imports(self) -> Sequence[Mapping[str, Any]]:
         """They only complete the advice, so a journal that cannot be read counts as empty."""
         try:
-            return [record for record in self.journal.records() if record.get("kind") == IMPORT_RECORD]
+            return list(self.journal.records(kinds=[IMPORT_RECORD]))
         except HsmctlError:
             return ()
 

@@ -573,10 +573,10 @@ def last_error(store: KeyStore, journal: Journal) -> str:
     """Return the unrepaired ConnectionErrorCode. KMS forgets it on disconnecting; the journal keeps it."""
     if store.state != DISCONNECTED:
         return store.error
-    own = (
-        each for each in journal.records() if (each.get("kind"), each.get("store")) == (_ERROR_RECORD, store.store_id)
-    )
-    return ["", *(str(record.get("code", "")) for record in own)][-1]
+    for record in journal.summary().records:
+        if record["kind"] == _ERROR_RECORD and record.get("store") == store.store_id:
+            return str(record.get("code", ""))
+    return ""
 
 
 def _step(action: str, says: str, store: KeyStore, permission: str, *own: Inputs) -> Step:

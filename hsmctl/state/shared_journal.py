@@ -9,7 +9,7 @@ from secrets import token_hex
 
 from hsmctl.base.clock import Clock
 from hsmctl.change.rules.summary import Summary
-from hsmctl.state.bucket_access import BucketAccess
+from hsmctl.state.bucket_access import BucketAccess, BucketFailed
 from hsmctl.state.entry_log import EntryLog
 from hsmctl.state.io.journal_file import new_record
 from hsmctl.state.rules.chain import ACCEPTED, SharedEntry
@@ -66,8 +66,10 @@ class SharedJournal:
     def records(self, since: datetime | None = None, kinds: Collection[str] = ()) -> Iterator[Mapping[str, object]]:
         """The records of all machines in the order in which they arrived; from the copy if the bucket fails."""
         self.refresh()
-        with self.bucket.optional(_OLDER_UNREAD):
+        try:
             return self.log.records(since, kinds)
+        except BucketFailed as error:
+            self.bucket.warn(_OLDER_UNREAD, error)
         return (record for record in self.log.summary_records() if not kinds or record["kind"] in kinds)
 
     def damaged(self) -> tuple[int, ...]:

@@ -21,7 +21,7 @@ from hsmctl.base.fanout import each, within
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.settings.clients import client_host_names, has_client_host
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.rules.operation import Operation, operations
+from hsmctl.change.rules.operation import Operation
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.key_availability import KeyAvailability
@@ -207,10 +207,9 @@ class StatusChecks(Service):
             return Failed(error)
 
     def _read_journal(self) -> _Journal:
-        records = list(self.journal.records())
-        all_operations = operations(records)
-        interrupted = self.use(UnfinishedWorkFinder).interrupted(all_operations)
-        return _Journal(interrupted, earlier_actions(records, all_operations))
+        summary = self.journal.summary()
+        interrupted = self.use(UnfinishedWorkFinder).interrupted(summary.operations)
+        return _Journal(interrupted, earlier_actions(summary.records, summary.operations))
 
     def clusters(self, names: Sequence[str]) -> list[Cluster]:
         """Return the clusters with these ids or names; without any, those of the context that are not deleted."""
@@ -248,7 +247,7 @@ class StatusChecks(Service):
         if active_hsms:
             yield _FactQuery(cluster_id, "unhealthy", lambda: metrics.samples(UNHEALTHY, active_hsms))
         if not active_hsms or cluster.state is ClusterState.UNINITIALIZED:
-            yield _FactQuery(cluster_id, "operations", self.connection.operations.all)
+            yield _FactQuery(cluster_id, "operations", self.connection.operations.current)
         if active_hsms and cluster.state.in_service:
             levels = frozenset({EvidenceLevel.CONTROL})
             if options.host:

@@ -156,17 +156,11 @@ class Canaries(Service):
         # Older records have no place and no user. Another user does not see the key, and would call it gone.
         users = {None, *(self.connection.login(replica).user.lower() for replica in replicas)}
         places = {None, *(replica.cluster_id or replica.name for replica in replicas)}
-        leftovers: dict[Identity, None] = {}
-        for record in self.journal.records():
-            if record.get("kind") not in (_INTENDED, _GONE):
-                continue
-            if record.get("place") in places and record.get("crypto_user") in users:
-                identity = _journaled_identity(record)
-                if record["kind"] == _INTENDED:
-                    leftovers[identity] = None
-                else:
-                    leftovers.pop(identity, None)
-        return list(leftovers)
+        return [
+            _journaled_identity(record)
+            for record in self.journal.summary().records
+            if record["kind"] == _INTENDED and record.get("place") in places and record.get("crypto_user") in users
+        ]
 
     def _destroy(self, identity: Identity, replicas: Sequence[Replica]) -> bool:
         """Destroy the test key on every replica that lists it. Returns whether it existed and is now gone."""

@@ -17,7 +17,7 @@ from support.world import FakeClock, World
 from hsmctl.app.root import run
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.change.rules.operation import OperationState, operations
-from hsmctl.state.io import journal_file as journals
+from hsmctl.state.io import journal_lines as journals
 from hsmctl.state.io.hold_files import VERSION as HOLD_VERSION
 from hsmctl.state.io.initialization_files import VERSION as CEREMONY_VERSION
 from hsmctl.state.io.journal_file import FileJournal

@@ -215,7 +215,7 @@ def fetched(team, run):
     return keys
 
 
-@pytest.mark.parametrize("command", ["sync check", "operation list", "sync hold list", "cluster list"])
+@pytest.mark.parametrize("command", ["status", "sync check", "operation list", "sync hold list", "cluster list"])
 def test_a_fresh_machine_reads_one_entry(fetched, run, command):
     assert run("runner", *command.split()).code in (ExitCode.OK, ExitCode.NO)
     assert len(fetched) <= 1

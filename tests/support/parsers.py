@@ -20,7 +20,7 @@ from hsmctl.agent.frame import LIMIT, Malformed, read_frame, write_frame
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import Secret
-from hsmctl.change.rules.operation import operations
+from hsmctl.change.rules.summary import summarize
 from hsmctl.cluster.rules import audit_log
 from hsmctl.host.io import cli_answers, client_setup, ssh_certificate, ssh_config
 from hsmctl.host.io import ssh_host_key as known_hosts
@@ -31,7 +31,7 @@ from hsmctl.host.rules.quorum import bundle_text, parse_bundle
 from hsmctl.key.io.jwk import parse_jwk
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.lab_client import scenario
-from hsmctl.state.io import journal_file as journal
+from hsmctl.state.io import journal_lines
 from hsmctl.token.io.address import parse_address
 from hsmctl.token.io.agent_requests import parse_keys
 from hsmctl.token.io.ecdsa import SignatureVerifier
@@ -153,8 +153,8 @@ def _scenario(data: bytes) -> None:
 
 
 def _journal(data: bytes) -> None:
-    records = (_result(journal._parsed, line, Path()) for line in data.splitlines())
-    for operation in operations(filter(None, records)):
+    records = (_result(journal_lines.parse_line, line, Path()) for line in data.splitlines())
+    for operation in summarize(filter(None, records)).operations:
         assert operation.target.endswith(operation.confirmation)
         assert all(isinstance(text, str) for text in (operation.plan.title, *operation.found.values()))
 
