@@ -6,8 +6,9 @@ run after it (user guide, configure-sdk-5; AWS does not document the order).
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from hsmctl.access.actions import AccessAction
@@ -17,10 +18,11 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Partial, UsageError
 from hsmctl.base.key_recognition import holds_key
 from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import some
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientFinding, ClientState, Component
@@ -248,6 +250,30 @@ def writes_addresses(step: Step) -> bool:
     return step.action == AccessAction.EDIT_ADDRESSES or "-a" in NamedInputs.of(step.inputs).options
 
 
+@dataclass(frozen=True, kw_only=True)
+class _SilentHosts(Inputs):
+    """The hosts that a plan for all hosts of a cluster leaves out, because they did not answer."""
+
+    silent_hosts: str = "[]"
+    """Their names as JSON."""
+    silent_hosts_of: str = ""
+    """The cluster's id."""
+
+
+def with_silent_hosts(last_step: Step, hosts: Sequence[str], cluster_id: str) -> Step:
+    """Return the last step of a plan, with the hosts that the plan leaves out."""
+    silent = _SilentHosts(silent_hosts=json.dumps(hosts), silent_hosts_of=cluster_id)
+    return replace(last_step, inputs={**last_step.inputs, **silent.stored()})
+
+
+def _check_no_host_is_left(plan: Plan, _: StepResults) -> None:
+    """Fail if hosts were left out, because a script goes on to use them."""
+    silent = _SilentHosts.of(plan.steps[-1].inputs if plan.steps else {})
+    if hosts := json.loads(silent.silent_hosts):
+        fix = "when they run again: " + Command("client fix", *hosts, cluster=silent.silent_hosts_of)
+        raise Partial(f"{some(hosts)} did not answer", "only the other hosts were changed", fix)
+
+
 class ClientSteps(Service):
     """Runs the steps of client plans on their hosts."""
 
@@ -261,7 +287,8 @@ class ClientSteps(Service):
                 AccessAction.CLOSE_FILE: Runner(self._close_file, lambda _, __: None, uses=client_uses),
                 AccessAction.CHECK_CLIENT: Runner(self._check, uses=client_uses),
                 **self.use(KeyPackages).runners,
-            }
+            },
+            check_result=_check_no_host_is_left,
         )
 
     def run(self, *steps: Step) -> None:
