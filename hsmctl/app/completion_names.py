@@ -27,6 +27,7 @@ from hsmctl.change.rules.operation import OperationState
 from hsmctl.cli.session import Session
 from hsmctl.key.keys import Keys
 from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.state.io.key_names import stored_key_names
 from hsmctl.token.rules.key import text
 
 if TYPE_CHECKING:
@@ -93,7 +94,7 @@ def _replicas(session: Session) -> Names:
 
 
 def _keys(session: Session) -> Names:
-    """The keys of the lab; elsewhere those that the last `sync check` saw, because listing them needs a password."""
+    """The keys of the lab; elsewhere those of the last `sync check` or `key list`, because listing needs a password."""
     connection = session.connection
     if connection.context.conveniences.free_reads:
         found = [
@@ -103,7 +104,8 @@ def _keys(session: Session) -> Names:
         tokens = " ".join(sorted({token.cluster or token.name for token in connection.context.tokens}))
         scopes = dict.fromkeys((tokens, *connection.context.clusters))
         found = [identity for scope in scopes for identity in connection.history.sighted(scope)]
-    return ((text(identity.label), identity.object_class) for identity in found)
+        yield from stored_key_names(connection.settings)
+    yield from ((text(identity.label), identity.object_class) for identity in found)
 
 
 def _clients(session: Session) -> Names:

@@ -327,6 +327,8 @@ def _typed_format(arguments: Sequence[str]) -> Format:
         value = after if word in ("-o", "--output") else word.removeprefix("--output=").removeprefix("-o")
         if word == "--":
             break
+        if word == "--json":
+            found = Format.JSON
         if word.startswith(("-o", "--output")) and value in list(Format):
             found = Format(value)
     return found

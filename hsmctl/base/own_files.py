@@ -13,7 +13,7 @@ from hsmctl.base.home_paths import at_home
 
 _STATE = (
     *("breaker.*", "completion.json", "history.sqlite*", "journal.jsonl*", "network-*.json", "ui.json", "ui.log"),
-    *("ceremony", "cli-modes", "crashes", "emulator", "holds", "locks", "manifests", "posture", "team"),
+    *("ceremony", "cli-modes", "crashes", "emulator", "holds", "key-names", "locks", "manifests", "posture", "team"),
 )
 """What hsmctl keeps in the state folder. Outputs may lie beside it, because a service often has only this folder."""
 

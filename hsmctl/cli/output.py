@@ -27,6 +27,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clipped, printable
 from hsmctl.cli.progress_line import LINE
 from hsmctl.cli.suggestions import with_runnable_commands
+from hsmctl.cli.table import Heading
 from hsmctl.cli.view import Check, Level, Origin, Page, View
 
 T = TypeVar("T")
@@ -69,6 +70,8 @@ class Output:
     service: str = "HSMCTL"
     """The service name in a Nagios line."""
     colour: bool = True
+    headings: bool = True
+    """Whether tables have the titles of their columns."""
     shell_context: Callable[[], ShellContext] = ShellContext
     """What suggested commands need to run in the context of this run."""
     cluster: str | None = None
@@ -108,7 +111,9 @@ class Output:
             case Format.PROMETHEUS:
                 from hsmctl.cli.prometheus_text import exposition
 
-                self.text(exposition(view.name, _verdict(view, document), origin, now))
+                if isinstance(self.stdout, io.TextIOWrapper):
+                    self.stdout.reconfigure(encoding="utf-8")  # whatever the locale is
+                self.write("\n".join(exposition(view.name, _verdict(view, document), origin, now)))
             case Format.JUNIT:
                 from hsmctl.cli.junit_xml import junit_xml
 
@@ -271,7 +276,7 @@ class Output:
         lines = view.lines(
             document, Page(now=now, wide=self.format is Format.WIDE, width=self._width, clusters=self.cluster_names())
         )
-        self.text(lines)
+        self.text(line for line in lines if self.headings or not isinstance(line, Heading))
 
     def _nagios(self, check: Check, *, lab: bool) -> int:
         self._status(check.level, check.says, check.figures, lab=lab)

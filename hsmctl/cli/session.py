@@ -212,6 +212,7 @@ class Session:
         default_format = Format.TABLE if self.out.query is None else Format.JSON
         self.out.format = Format(self._text("output") or default_format)
         self.out.colour = "no_color" not in self.typed
+        self.out.headings = "no_headers" not in self.typed
         self.out.check(may_check=may_check)
         if self.logs:
             self.log_to(self.out.stderr)

@@ -33,6 +33,12 @@ class Column(Generic[T]):
     """Contains ids or labels, which are shortened in the middle on narrow terminals."""
 
 
+class Heading(str):
+    """The line with the titles of a table's columns, which --no-headers leaves out."""
+
+    __slots__ = ()
+
+
 def table(columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, width: int | None) -> list[str]:
     """The rows as lines, after a heading; `width` is that of the terminal, or None without a terminal.
 
@@ -45,7 +51,8 @@ def table(columns: Sequence[Column[T]], rows: Sequence[T], *, wide: bool, width:
     if width is not None and not wide:
         _shrink(headings, widths, width)
     padded = [_padded(column, texts, room) for (column, texts), room in zip(shown_columns, widths, strict=True)]
-    return [_GAP.join(cells).rstrip() for cells in zip(*padded, strict=True)]
+    lines = [_GAP.join(cells).rstrip() for cells in zip(*padded, strict=True)]
+    return [*map(Heading, lines[:1]), *lines[1:]]
 
 
 def details(pairs: Sequence[tuple[str, str]]) -> list[str]:

@@ -418,6 +418,16 @@ def _shared_option(*names: str, says: str, rare: bool = True, **more: Any) -> Sh
     return option_class(names, help=says, expose_value=False, callback=_keep, **more)
 
 
+def _shorthand(name: str, stands_for: str, value: object, *, says: str) -> Shared:
+    """Return a flag that gives the shared option `stands_for` this value."""
+
+    def keep_value(ctx: click.Context, _: click.Parameter, is_typed: object) -> None:
+        if is_typed:
+            ctx.ensure_object(Session).typed[stands_for] = value
+
+    return _RareShared([name], is_flag=True, help=says, expose_value=False, callback=keep_value)
+
+
 def passphrase_file_option(function: Callable[..., int]) -> Callable[..., int]:
     """Add the option for the passphrase of key files; `Session.ask` uses it."""
     says = "File with the passphrase of the private key; only its owner may read it."
@@ -461,6 +471,9 @@ SHARED = (
     _shared_option("--region", metavar="NAME", says="AWS region, as in the AWS CLI."),
     _shared_option("--endpoint-url", metavar="URL", says="URL of the AWS API, as in the AWS CLI."),
     _shared_option("-v", "--verbose", count=True, says="Log more to standard error; repeat for debug messages."),
+    _shorthand("--json", "output", str(Format.JSON), says="Same as -o json."),
+    _shorthand("--debug", "verbose", 2, says="Same as -vv."),
+    _shared_option("--no-headers", is_flag=True, says="Leave out the headings of tables."),
     _shared_option("--no-color", is_flag=True, says="Do not use colours; same as NO_COLOR."),
 )
 """The options of every command."""

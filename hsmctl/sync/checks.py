@@ -22,6 +22,7 @@ from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.rules.parking import Parking
 from hsmctl.connection import Connection, Service
 from hsmctl.password.places import PasswordPlaces
+from hsmctl.state.io.key_names import store_key_names
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Scope
@@ -214,6 +215,8 @@ class SyncChecks(Service):
         self._remember(cluster.cluster_id, memory, report.observation, *report.certificate_notes)
         report = checks.with_steps(cluster, report, memory)
         self._record(past_evidence(report, report.observation.at if report.observation else began), frozenset())
+        if report.evidence.keys is not None:
+            store_key_names(self.connection.settings, cluster.cluster_id, (key.label for key in report.evidence.keys))
         return report
 
     def read_each_hsm(

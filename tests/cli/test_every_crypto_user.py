@@ -77,7 +77,7 @@ client add|check|configure|fix|install-ca|list|remove
 cluster activate|create|delete|list|modify|show|tag|untag|wait
 cluster init csr|run|sign|status|submit|verify
 completion|explain|help|status|timeline|version
-config check|init|path|set|show|unset|use-context
+config check|get-contexts|init|path|set|show|unset|use-context
 hsm add|create|list|wait
 iam policy
 integration list|remove|show

@@ -69,7 +69,8 @@ def test_words_after_two_dashes_stay_as_typed():
         ("list keys", "key list"),
         ("user get", "user list"),
         ("get status", "status"),
-        ("config get-contexts", "config check"),
+        ("get contexts", "config get-contexts"),
+        ("logs", "timeline"),
     ],
 )
 def test_a_command_of_another_tool_leads_to_ours(line, meant):

@@ -78,7 +78,7 @@ backup list|show|inspect|check
 client list|check
 cluster list|show|wait|what-if|capacity
 cluster init status
-config path|show|check|init|use-context|set|unset|setup
+config path|show|check|init|get-contexts|use-context|set|unset|setup
 hsm list|wait
 iam policy
 integration list|show|plan|check|guide

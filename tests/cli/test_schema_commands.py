@@ -119,6 +119,7 @@ COMMANDS = {
     "config.set@1": ["config", "set", "canary", "true", "-c", "prod"],
     "config.unset@1": ["config", "unset", "canary", "-c", "prod"],
     "config.use-context@1": ["config", "use-context", "prod"],
+    "config.get-contexts@1": ["config", "get-contexts"],
     "help.topics@1": ["help"],
     "help.schemas@1": ["help", "schema"],
     "completion@1": ["completion", "zsh"],
@@ -193,7 +194,7 @@ def test_the_answer_of_a_command_matches_its_schema(schema: str, world: Callable
         here.account.policies["user/dev"] = ()
     if schema == "posture.verify@1":
         hsmctl(here, *(word.format(folder=tmp_path) for word in COMMANDS["posture.report@1"]), folder=tmp_path)
-    if schema in ("config.use-context@1", "config.unset@1"):
+    if schema in ("config.use-context@1", "config.get-contexts@1", "config.unset@1"):
         (tmp_path / "config.toml").write_text("[context.prod]\n")
     words = [word.format(folder=tmp_path) for word in COMMANDS[schema]]
     document = hsmctl(here, "-o", "json", *words, folder=tmp_path).document

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.app.commands.config_contexts import get_contexts
 from hsmctl.app.commands.config_set import set_values, unset
 from hsmctl.base.command import Command, advice_lines
 from hsmctl.base.errors import Conflict, ExitCode, UsageError, explained
@@ -190,6 +191,7 @@ class ClusterSettings:
     admin_keys: Mapping[str, str] = field(default_factory=dict)
     crypto_users: tuple[str, ...] | None
     count_only_users: tuple[str, ...]
+    retired_users: tuple[str, ...] = ()
     customer_ca: str | None
     clients: tuple[str, ...] | None
     count_only: bool | None
@@ -339,6 +341,7 @@ def _cluster(key: str, entry: ClusterEntry) -> ClusterSettings:
         admin_keys=entry.admin_keys,
         crypto_users=entry.crypto_users,
         count_only_users=entry.count_only_users,
+        retired_users=entry.retired_users,
         customer_ca=str(entry.customer_ca) if entry.customer_ca else None,
         clients=entry.clients,
         count_only=entry.count_only,
@@ -454,6 +457,7 @@ EXAMPLE = """\
 # passwords.admin = { secretsmanager = "hsm/orders/admin" }    # also user, password and crypto_users
 # customer_ca = "ordersCA.crt"
 # min_hsms = 1                          # its intended size, with min_azs; 0 if it may be parked
+# retired_users = ["legacy"]            # users who are meant to stay locked
 # clients = ["app1"]
 #            # or for all clusters at once: passwords.admin = { secretsmanager = "hsm/{cluster}/admin" }
 """
@@ -536,6 +540,7 @@ noun = Noun(
     show,
     check,
     init,
+    get_contexts,
     use_context,
     later={"setup": "hsmctl.app.commands.config_setup"},
 )

@@ -14,6 +14,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command, joined
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.progress import current_activity
+from hsmctl.base.settings.clusters import ID_PREFIX
 from hsmctl.base.settings.tokens import names_aws
 from hsmctl.base.text_format import counted, printable, shell_word, shortened, some, user_names
 from hsmctl.cli.output import Format
@@ -30,6 +31,7 @@ from hsmctl.key.keys import Keys
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.key.rules.token_scope import token_scope
+from hsmctl.state.io.key_names import store_key_names
 from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
@@ -183,6 +185,8 @@ def list_keys(
             document, warnings, has_failed = _list(choice, terms, sort, limit, sharing=sharing, all_users=all_users)
         except TimedOut as error:
             return _show_first_pages(choice, error, terms, sort, limit)
+    if not terms and limit is None and document.replica.startswith(ID_PREFIX):
+        store_key_names(session.connection.settings, document.replica, (key.label for key in document.keys))
     view = LIST
     code = ExitCode.PARTIAL if has_failed else ExitCode.OK
     if warnings and not document.keys:
