@@ -54,7 +54,6 @@ _LONGEST_ID = 128
 _HOST_FOR_BOTH = (
     "one host must reach both clusters and be configured for both (configure-cli add-cluster); name it with --client"
 )
-_LOOKUP_SECONDS = 60.0
 _bundle_option = click.option(
     "--bundle", cls=Rare, metavar="FILE", default="", help="File for requesting approvals, if the key has a quorum."
 )
@@ -331,7 +330,7 @@ def copy_keys(
     """
     source = token_or_cluster(session, source)
     target = token_or_cluster(session, target)
-    choice = TokenChoice(session=session, cluster=cluster, name=source, time_limit=_LOOKUP_SECONDS)
+    choice = TokenChoice(session=session, cluster=cluster, name=source)
     if not any(entry.name == source and not entry.cluster for entry in session.connection.context.tokens):
         choice = replace(choice, user=crypto_user)
     if is_id(source) and all(entry.name != source for entry in session.connection.context.tokens):

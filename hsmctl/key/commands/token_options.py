@@ -48,7 +48,6 @@ class TokenChoice:
     session: Session
     cluster: str | None
     name: str | None
-    time_limit: float = 0.0
     names: list[KeyName] = field(default_factory=list, compare=False)
     """The keys that the command has named."""
     needs_token: bool = True

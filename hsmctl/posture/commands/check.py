@@ -14,10 +14,9 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.findings import Severity
 from hsmctl.base.marks import Mark
 from hsmctl.cli.output import Format
-from hsmctl.cli.parameters import Completed, TimeLimit
+from hsmctl.cli.parameters import Completed, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import wrapped
-from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, Check, Level, Page, View
 from hsmctl.posture.commands.check_document import PostureObservationRow, PostureRuleRow, PostureShown
@@ -259,15 +258,7 @@ VIEW: View[PostureShown] = View(
 )
 
 
-posture_timeout = click.option(
-    "--timeout",
-    "deadline",
-    cls=TimeLimit,
-    type=Seconds(),
-    default="60s",
-    show_default=True,
-    help="Time limit; what is missing then is unknown.",
-)
+posture_timeout = timeout_option(says="Time limit; what is missing then is unknown.")
 
 
 def posture_checks(session: Session) -> PostureChecks:
@@ -294,7 +285,7 @@ def posture_checks(session: Session) -> PostureChecks:
     help="Check only this rule, such as NW-01, and show its reasons and fix. Can be repeated.",
 )
 @posture_timeout
-def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], deadline: float) -> int:
+def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...]) -> int:
     """Audit the security of clusters, users, keys, backups, the network and the AWS account.
 
     "hsmctl help posture" lists the rules. A finding that is accepted gets a waiver in the configuration. It changes
@@ -304,7 +295,7 @@ def check(session: Session, clusters: tuple[str, ...], rules: tuple[str, ...], d
 
     For a document to hand to an auditor use `posture report`.
     """
-    report = posture_checks(session).check(PostureOptions(ids=clusters, rules=rules, seconds=deadline))
+    report = posture_checks(session).check(PostureOptions(ids=clusters, rules=rules))
     shown = document(report)
     view = replace(VIEW, exports={Format.CSV: _csv, Format.OCSF: ocsf})
     if rules:

@@ -96,7 +96,7 @@ def _format_or_file(ctx: click.Context, _: click.Parameter, value: str | None) -
 )
 @passphrase_file_option
 @posture_timeout
-def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | None, deadline: float) -> int:
+def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | None) -> int:
     """Write an audit report with the result, evidence and fix for every rule.
 
     The signature goes to FILE.sig, the key that verifies it to FILE.pem. Exit code as posture check.
@@ -105,7 +105,7 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
         raise UsageError(str(file), "a report is a .html or .pdf file", "--out report.html")
     kind = _REPORT if key is None else _SIGNED
     check_outputs((file, kind))
-    found = posture_checks(session).check(PostureOptions(ids=clusters, seconds=deadline))
+    found = posture_checks(session).check(PostureOptions(ids=clusters))
     data = html_report(session.out.runnable(found)).encode()
     if file.suffix.lower() == ".pdf":
         data = pdf(data.decode())

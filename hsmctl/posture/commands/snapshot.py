@@ -57,12 +57,12 @@ class PostureDiff:
 @click.option("--baseline", is_flag=True, help="Store it as the state that posture diff compares with.")
 @click.option("--out", "file", metavar="FILE", type=OutputPath(_FILE), help="Write it to this file.")
 @posture_timeout
-def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, deadline: float, *, baseline: bool) -> int:
+def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, *, baseline: bool) -> int:
     """Save the current security settings, to compare them later with `posture diff`.
 
     It has no secrets and no keys. Exit code 6: something could not be read.
     """
-    found = posture_checks(session).snapshot(PostureOptions(ids=clusters, seconds=deadline))
+    found = posture_checks(session).snapshot(PostureOptions(ids=clusters))
     text = _json(session, found)
     if baseline:
         write_private(_baseline(session), text)
@@ -81,7 +81,7 @@ def snapshot(session: Session, clusters: tuple[str, ...], file: Path | None, dea
 @click.argument("old", required=False, metavar="[OLD]", type=click.Path(path_type=Path))
 @click.argument("new", required=False, metavar="[NEW]", type=click.Path(path_type=Path))
 @posture_timeout
-def diff(session: Session, old: Path | None, new: Path | None, deadline: float) -> int:
+def diff(session: Session, old: Path | None, new: Path | None) -> int:
     """Show what has changed since a snapshot, worst first, and who did it.
 
     OLD is a file of posture snapshot, by default the baseline; NEW is another one, by default the present state.
@@ -89,7 +89,7 @@ def diff(session: Session, old: Path | None, new: Path | None, deadline: float) 
     Exit code 1: a change of severity medium or higher. 6: something could not be compared.
     """
     before = read_snapshot(old or _stored_baseline(session))
-    after = read_snapshot(new) if new else posture_checks(session).snapshot(PostureOptions(seconds=deadline))
+    after = read_snapshot(new) if new else posture_checks(session).snapshot(PostureOptions())
     if (before.account, before.region) != (after.account, after.region):
         raise UsageError(
             "these snapshots",
