@@ -23,6 +23,7 @@ from hsmctl.access.client_steps import (
     install_ca_step,
     set_certificate,
     switch_step,
+    with_silent_hosts,
     writes_addresses,
 )
 from hsmctl.access.key_packages import KeyPackages
@@ -139,7 +140,8 @@ class ClientSetups(Service):
 
         With `keeps_tunnels`, a host with a tunnel is changed only if it is named.
 
-        A host for which nothing can be planned is an unmet precondition, so that it hides no other.
+        A host for which nothing can be planned is an unmet precondition, so that it hides no other. One that was not
+        named and does not answer is left out instead, and the operation ends as partly done.
 
         Raises:
             Conflict: no host needs a change.
@@ -160,12 +162,16 @@ class ClientSetups(Service):
         steps: list[Step] = []
         warnings = []
         obstacles = []
+        silent_hosts = []
         planned_hosts = [host for host in names if _is_plan(outcomes[host])]
         for host in names:
             outcome = outcomes[host]
             if isinstance(outcome, Failed):
                 if isinstance(outcome.error, PackagesUnavailable):
                     warnings.append(f"key operations on {host} are not prepared: {outcome.error}")
+                elif isinstance(outcome.error, Unreachable) and planned_hosts and not hosts:
+                    warnings.append(f"{host} is left out, because it does not answer: " + outcome.error.why)
+                    silent_hosts.append(host)
                 elif not isinstance(outcome.error, NothingToFix):
                     obstacles.append(_obstacle(host, outcome.error, planned_hosts))
             elif isinstance(outcome.value, str):
@@ -174,6 +180,8 @@ class ClientSetups(Service):
                 steps += [replace(step, says=f"{host}: {step.says}") for step in outcome.value.steps]
                 warnings += outcome.value.warnings
                 obstacles += outcome.value.preconditions
+        if silent_hosts:
+            steps[-1] = with_silent_hosts(steps[-1], silent_hosts, cluster.cluster_id)
         if not steps and not obstacles:
             why = "; ".join(warnings) or "no host needs a change"
             raise Conflict("nothing to change", why, Command("client check", cluster=cluster.cluster_id))

@@ -10,7 +10,7 @@ from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, HSMS, World, lab_context, three_hsms
 
 from hsmctl.aws.cluster import HsmState
-from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.host.rules.client_check import UNCONFIGURED
 from hsmctl.net.expected_clients import ExpectedClients
@@ -189,10 +189,31 @@ def test_several_hosts_or_all_are_changed_in_one_plan(fleet: Fleet, verb: str) -
     assert fleet.run("client", verb).code == fleet.run("client", verb, "app1", "--all").code == 2
 
 
-def test_a_host_that_cannot_be_read_stops_a_plan_for_several(fleet: Fleet) -> None:
+@pytest.mark.parametrize("verb", ["configure", "fix"])
+def test_a_plan_for_all_hosts_goes_on_past_one_that_is_stopped(fleet: Fleet, verb: str) -> None:
     fleet.clients.hosts["app1"] = OLD[:1]
     fleet.clients.errors["app2"] = Unreachable("app2", "timed out")
-    ran = fleet.run("client", "configure", "--all")
+    ran = fleet.run("client", verb, "--all")
+    assert ran.code == 6
+    assert fleet.clients.hosts["app1"] == OLD
+    assert "app2 did not answer" in ran.err
+    assert "client fix app2" in ran.err
+
+
+def test_a_host_that_refuses_the_login_stops_a_plan_for_all(fleet: Fleet) -> None:
+    fleet.clients.errors["app2"] = Denied("app2", "refused")
+    assert fleet.run("client", "configure", "--all").code == 5
+
+
+def test_a_plan_for_all_hosts_is_refused_if_none_answers(fleet: Fleet) -> None:
+    fleet.clients.errors.update(dict.fromkeys(fleet.clients.hosts, Unreachable("host", "timed out")))
+    assert fleet.run("client", "configure", "--all").code == 5
+
+
+def test_a_named_host_that_cannot_be_read_stops_a_plan_for_several(fleet: Fleet) -> None:
+    fleet.clients.hosts["app1"] = OLD[:1]
+    fleet.clients.errors["app2"] = Unreachable("app2", "timed out")
+    ran = fleet.run("client", "configure", "app1", "app2")
     assert (ran.code, fleet.clients.hosts["app1"]) == (5, OLD[:1])
     assert "app2 cannot be changed: app2: timed out" in ran.err
     other_hosts = ran.err.split("name only the other hosts: ")[1].splitlines()[0].split()
