@@ -34,7 +34,7 @@ from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import planned_key
 from hsmctl.host.rules.quorum import QuorumTopic, registration_command
-from hsmctl.host.rules.user import FULL, INCONSISTENT, KMS_USER, HsmUser, Role, Trouble, check_name, find
+from hsmctl.host.rules.user import FULL, INCONSISTENT, KMS_USER, HsmUser, Role, Trouble, check_name, find, with_retired
 from hsmctl.key.admins import Act, Admins
 from hsmctl.password.passwords import Passwords
 from hsmctl.password.places import PasswordPlaces
@@ -139,6 +139,8 @@ class UserAccounts(AdminPlans):
         checks = self.use(EvidenceChecks)
         memory = checks.recall(cluster)
         listing = self.list(cluster, host)
+        retired_names = self.connection.context_of(cluster).retired_users
+        listing = replace(listing, users=with_retired(listing.users, retired_names))
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id,
             active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),

@@ -11,7 +11,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.host.rules.client_check import certificate_command
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import QuorumTopic, approvers, disputed, largest, registration_command
-from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, KMS_USER, HsmUser, Role
+from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, KMS_USER, HsmUser, Role, Trouble
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
 from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
@@ -172,11 +172,12 @@ def locked(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observation]
             ),
         )
         for user in report.evidence.users
-        if user.locked in ("true", "inconsistent")
+        if user.locked == "inconsistent" or Trouble.LOCKED in user.troubles
     )
     unseen = (user.name for user in report.evidence.users if user.locked == "unknown")
     doubts = (unknown(f"the HSMs do not report whether {name} is locked", name) for name in unseen)
-    return or_kept((*found, *doubts), f"none of {len(report.evidence.users)} users is locked")
+    users_in_use = [user for user in report.evidence.users if not user.is_retired]
+    return or_kept((*found, *doubts), f"none of {len(users_in_use)} users is locked")
 
 
 def _unlock_command(user: HsmUser, facts: ClusterFacts) -> Command:
