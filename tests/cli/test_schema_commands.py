@@ -120,6 +120,7 @@ COMMANDS = {
     "config.unset@1": ["config", "unset", "canary", "-c", "prod"],
     "config.use-context@1": ["config", "use-context", "prod"],
     "config.get-contexts@1": ["config", "get-contexts"],
+    "help.search@1": ["help", "mfa"],
     "help.topics@1": ["help"],
     "help.schemas@1": ["help", "schema"],
     "completion@1": ["completion", "zsh"],

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import click
 
+from hsmctl.app.manual_search import ManualMatch, search_manual
+from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.manual_pages import MANUAL, SECTIONS, manual_text, page_names
 from hsmctl.base.settings.values import nearest
@@ -54,13 +56,13 @@ def _completions(context: click.Context, _: click.Parameter, typed: str) -> list
     return [name for name in names if name.startswith(typed)]
 
 
-@verb("help", "hsmctl help", "hsmctl help sync check", "hsmctl help schema cluster.list", limit="")
+@verb("help", "hsmctl help", "hsmctl help sync check", "hsmctl help mfa", "hsmctl help schema cluster.list", limit="")
 @click.argument("topic", nargs=-1, shell_complete=_completions)
 def noun(session: Session, topic: tuple[str, ...]) -> int:
     """Show a page of the manual, the help of a command, or the JSON schema of an answer.
 
     Without a topic it lists the pages. A page is formatted and paged on a terminal, and plain Markdown in a pipe.
-    `help schema` lists the schemas.
+    Any other words are searched for in the manual. `help schema` lists the schemas.
     """
     match topic:
         case ():
@@ -71,7 +73,13 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
             return show_text(session, schema(SCHEMAS, name))
         case (name,) if name in topic_names():
             return show_page(session, name)
-    return show_text(session, _help_of_command(topic))
+    try:
+        help_text = _help_of_command(topic)
+    except UsageError:
+        if matches := search_manual(topic):
+            return session.show_local(MATCHES, matches)
+        raise
+    return show_text(session, help_text)
 
 
 def topic_names() -> list[str]:
@@ -137,6 +145,22 @@ def _lines(found: tuple[Topic, ...], page: Page) -> Iterator[str]:
     yield "Read a page or a section with: hsmctl help TOPIC"
 
 
+def _match_lines(matches: tuple[ManualMatch, ...], page: Page) -> Iterator[str]:
+    for match in matches:
+        yield f"{match.page}: {match.heading}"
+        if match.says:
+            yield from wrapped(" ", match.says.split(), page.width, 2)
+    yield ""
+    yield "Read a page with: " + Command("help", matches[0].page, cluster=None)
+
+
+MATCHES: View[tuple[ManualMatch, ...]] = View(
+    schema="help.search@1",
+    document=tuple[ManualMatch, ...],
+    lines=_match_lines,
+    names=lambda matches: dict.fromkeys(match.page for match in matches),
+    items=lambda matches: matches,
+)
 TOPICS: View[tuple[Topic, ...]] = View(
     schema="help.topics@1",
     document=tuple[Topic, ...],

@@ -1,0 +1,55 @@
+"""Finds the sections of the manual that are about some words."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from hsmctl.base.manual_pages import manual_text, page_names
+
+_MOST_MATCHES = 8
+_NOT_SEARCHED = ("commands", "maintaining")
+"""The first repeats the help texts, and the second is not for operators."""
+_HEADING = re.compile(r"^#{1,3} (.+)\n", re.MULTILINE)
+_CODE_BLOCK = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
+_LINK = re.compile(r"\[([^\]]+)\]\([^)]+\)")
+_END_OF_STATEMENT = re.compile(r"(?<=\.)\s+|\n\n|\n(?=\||- |\d+\. )")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ManualMatch:
+    """A section of the manual that has all of the words."""
+
+    page: str
+    heading: str
+    says: str
+    """Its first sentence with the first word, or else its first sentence."""
+
+
+def search_manual(words: Sequence[str]) -> tuple[ManualMatch, ...]:
+    """Return the best sections: first those with the words in their heading, then those that use them most."""
+    patterns = [re.compile(rf"(?<![^\W_]){re.escape(word)}", re.IGNORECASE) for word in " ".join(words).split()]
+    ranks: dict[ManualMatch, tuple[int, int]] = {}
+    for page, heading, text in _sections():
+        counts = [len(pattern.findall(f"{heading}\n{text}")) for pattern in patterns]
+        if counts and all(counts):
+            words_in_heading = sum(bool(pattern.search(heading)) for pattern in patterns)
+            match = ManualMatch(page=page, heading=heading, says=_sentence_with(patterns[0], text))
+            ranks[match] = words_in_heading, min(counts)
+    return tuple(sorted(ranks, key=ranks.__getitem__, reverse=True)[:_MOST_MATCHES])
+
+
+def _sections() -> Iterator[tuple[str, str, str]]:
+    """Yield the page, the heading and the text of each section, without examples and markup."""
+    for page in page_names():
+        if page not in _NOT_SEARCHED:
+            prose = _LINK.sub(r"\1", _CODE_BLOCK.sub("", manual_text(page)))
+            _, *parts = _HEADING.split(prose.replace("`", "").replace("**", ""))
+            yield from ((page, heading, text) for heading, text in zip(parts[::2], parts[1::2], strict=True))
+
+
+def _sentence_with(pattern: re.Pattern[str], text: str) -> str:
+    """Return a sentence, an item of a list or a row of a table."""
+    statements = [" ".join(statement.split()).strip("|- ") for statement in _END_OF_STATEMENT.split(text.strip())]
+    return next(filter(pattern.search, statements), statements[0]).replace(" | ", ": ")
