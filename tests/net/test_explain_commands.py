@@ -71,7 +71,8 @@ def test_a_blocked_path_is_drawn_hop_by_hop_with_cause_and_fix() -> None:
     [title] = [line for line in lines if line.startswith("eni-c → hsm-3   tcp/2223  IPv4")]
     assert title.endswith("× BLOCKED")
     assert len(title) == 100
-    assert " request ✓ eni-c ─ ✓ sg-c ─ ✓ acl-c ─ ✓ rtb-c →tgw-1" in ran.out
+    assert " request ✓ eni-c ─ ✓ sg-c ─ ✓ acl-c ─ ✓ rtb-c →tgw-1" in wide.out
+    assert " request" not in ran.out
     assert " reply   ✓ hsm-3 ─ ✓ acl-h ─ ✓ rtb-h →tgw-1 ─ × tgw-1 TGW_AZ_NOT_ATTACHED" in ran.out
     assert "   next: aws ec2 modify-transit-gateway-vpc-attachment --transit-gateway-attachment-id att-h" in ran.out
     assert "hsm-1   tcp" not in ran.out

@@ -10,6 +10,7 @@ from support.world import CLUSTER, HSMS, NOW, World, three_hsms
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.evidence import Ok
+from hsmctl.base.settings.hints import config_set
 from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.observation import KeyCount, Method, Observation, Scope, Sighting, keys_of
@@ -29,6 +30,7 @@ from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.next_steps import failed_hsm_steps, with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, with_earlier_looks
 from hsmctl.sync.rules.situation import READING_FAILED, EarlierActions, Purchase, Situation
+from hsmctl.sync.rules.unlisted_owners import UNLISTED_OWNERS
 
 MINUTE = timedelta(minutes=1)
 GOOD, FAULTY, _ = three_hsms().hsms
@@ -42,6 +44,7 @@ UNREADABLE = Observation(at=NOW, position=NOW, scope=Scope(), details={READING_F
 CHECKED = Observation(
     at=NOW, scope=Scope(hsms=(GOOD.hsm_id, NEW.hsm_id)), verdict="no difference seen", key_count=KeyCount(1, 0)
 )
+STORE_PASSWORD = config_set({"passwords.bob": "secretsmanager:bob"})
 LISTED = ReportedKey(reference="0x1", label="kek", coverage="inconsistent", owners={"crypto_user": "full"})
 
 
@@ -98,6 +101,25 @@ def test_a_missing_key_from_the_alarm_to_the_release():
     assert due(shown, hsms=(GOOD, NEW), hold=None) == {"sync check"}
     assert due(hsms=(GOOD, NEW)) == {"sync check"}
     assert due(CHECKED, hsms=(GOOD, NEW)) == {"sync hold release"}
+
+
+@pytest.mark.parametrize(("password_command", "step"), [("", "sync evidence"), (STORE_PASSWORD, "config set")])
+def test_beside_an_unlisted_user_no_removal_is_advised(password_command, step):
+    beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["bob"]})
+    shown = missing(holders=(GOOD, NEW), read=True)
+    assert due(beside, missing(), password_command=password_command) == {step, "hsm add"}
+    assert due(beside, shown, hsms=(GOOD, FAULTY, NEW), password_command=password_command) == {step}
+
+
+@pytest.mark.parametrize(
+    ("owners", "lacking", "verb"),
+    [(["bob"], FAULTY, "sync evidence"), ([], FAULTY, "hsm remove"), (["bob"], GOOD, "hsm remove")],
+)
+def test_nor_for_a_failed_hsm_that_has_missed_a_key(owners, lacking, verb):
+    holders = tuple(hsm for hsm in (GOOD, FAULTY, NEW) if hsm is not lacking)
+    looks = (missing((lacking,), holders, read=True), replace(CHECKED, details={UNLISTED_OWNERS: owners}))
+    situation = Situation(cluster=replace(three_hsms(), hsms=(GOOD, FAILED, NEW)), now=NOW, observations=looks)
+    assert [step.command.verb for step in failed_hsm_steps(FAILED, situation) if step.due] == [verb]
 
 
 def test_the_done_addition_names_the_az_in_which_an_hsm_has_joined():

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
+from hsmctl.base.command import Command
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import Fix
@@ -25,13 +27,23 @@ def of_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterator[P
     """Yield the problems of each host. That one of the `blocked_hosts` does not connect follows from its path."""
     for host, outcome in (facts.client_checks or {}).items():
         if isinstance(outcome, Failed):
-            yield replace(of_error(StatusTopic.REACH, f"client {host}", outcome.error), client=host)
+            yield _of_unread_host(facts, host, outcome.error)
             continue
         findings = [finding for finding in outcome.value if finding.level is not FindingLevel.OK]
         findings = [finding for finding in findings if finding.what != CERTIFICATE_EXPIRY]  # the list reports those
         if host in blocked_hosts or any(map(_explains_connection, findings)):
             findings = [finding for finding in findings if finding.what != "connection"]
         yield from _of_findings(host, findings)
+
+
+def _of_unread_host(facts: Facts, host: str, error: HsmctlError) -> Problem:
+    check = Command("client check", host, cluster=facts.cluster.cluster_id)
+    return replace(
+        of_error(StatusTopic.REACH, f"client {host}", error),
+        says=f"client {host} was not checked: " + str(error).removeprefix(f"{host}: "),
+        client=host,
+        remedy=Remedy(fix=Fix.of_hint(error.hint or check)),
+    )
 
 
 def _explains_connection(finding: ClientFinding) -> bool:

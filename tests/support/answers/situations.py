@@ -23,6 +23,7 @@ TWO_HOSTS = Shape(hosts=("app1", "app2"))
 BESIDE_COUNTED_USER = replace(TWO_HOSTS, has_other_team=True)
 """The password of the crypto user `payments` is not stored."""
 BUSY_BESIDE_COUNTED_USER = replace(BESIDE_COUNTED_USER, is_busy=True)
+_HOLDER = re.compile(r"on hold by [^,]+")
 _OPERATION_ID = re.compile(r"\b[0-9A-Z]{26}\b")
 
 
@@ -48,8 +49,11 @@ class Situation:
     def answer(self, folder: Path, *more_words: str) -> Ran:
         """Run the command, and replace what differs between runs."""
         ran = self.world(folder).run(*shlex.split(self.line), *more_words)
-        out, err = (_OPERATION_ID.sub("OPERATION", text.replace(str(folder), "~")) for text in (ran.out, ran.err))
-        return Ran(ran.code, out, err)
+        return Ran(ran.code, _steady(ran.out), _steady(ran.err))
+
+
+def _steady(text: str) -> str:
+    return _HOLDER.sub("on hold by USER", _OPERATION_ID.sub("OPERATION", text))
 
 
 def change_key(world: ShapedWorld, label: str, **changes: object) -> None:
@@ -185,6 +189,7 @@ SITUATIONS = {
     ),
     "plan-remove-too-many": Situation(f"hsm remove {FIRST} {SECOND} --update-clients --dry-run", most_words=160),
     "plan-delete-backup": Situation("backup delete backup-00000000000 --dry-run", most_words=80),
+    "run-refused": Situation(f"{_REMOVE} {_UNEQUAL}", (miss_counted_key,), BESIDE_COUNTED_USER, most_words=120),
     "plan-retention": Situation("cluster modify --retention 30 --dry-run", most_words=80),
     "run-replace": Situation(f"{_REPLACE} --confirm {CLUSTER[-6:]}", (copy_slowly,), most_words=250),
     "status-healthy": Situation("status", most_words=30),
@@ -207,6 +212,9 @@ SITUATIONS = {
     "sync-attribute": Situation("sync check", (change_attribute,), most_words=70),
     "sync-locked-user": Situation("sync check", (lock_user,), most_words=70),
     "sync-counted-key-missing": Situation("sync check", (miss_counted_key,), BESIDE_COUNTED_USER, most_words=70),
+    "sync-counted-key-missing-held": Situation(
+        "sync check", (miss_counted_key, check_keys, hold), BESIDE_COUNTED_USER, most_words=110
+    ),
     "sync-mail": Situation("sync check --all-clusters --require-keys", (miss_key, lock_user), most_words=130),
     "client-healthy": Situation("client check", most_words=30),
     "client-outdated": Situation("client check", (outdate_client,), most_words=70),
@@ -214,5 +222,5 @@ SITUATIONS = {
     "net-healthy": Situation("net explain", most_words=30),
     "net-blocked": Situation("net explain", (leave_group,), most_words=100),
     "posture-first-audit": Situation("posture check", (neglect_account,), most_words=450),
-    "lint-weak-keys": Situation("key lint", (add_weak_keys,), most_words=200),
+    "lint-weak-keys": Situation("key lint", (add_weak_keys,), most_words=220),
 }

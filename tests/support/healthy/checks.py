@@ -41,6 +41,7 @@ CHECKS = tuple(
     dict.fromkeys(
         [
             "status",
+            "status --all",
             CRON_LINE,
             *(path for path in IN_THE_TREE if path not in NOT_RUN),
             *NAGIOS_LINES,
@@ -61,6 +62,8 @@ _GOOD_WORDS = ("healthy", "parked", "changing")
 def checks_of(shape: Shape) -> list[str]:
     """Return the checks that can be asked of a shape; a question about a client host needs one."""
     checks = [check for check in CHECKS if shape.hosts or check not in _ABOUT_A_HOST]
+    if shape.stopped_host:  # it is about every host, so one that is stopped is unknown
+        checks.remove("status --all")
     return [check for check in checks if shape.has_own_user or check != "key lint"]
 
 
