@@ -224,10 +224,9 @@ def _no_mtls(users: Outcome[KmsUserFacts]) -> Precondition:
         why = "the client host has a client certificate, and reading the setting needs a crypto user's stored password"
         return _unknown(what, why, Command("posture check", cluster=SAME_CLUSTER, options={"--rule": "CR-05"}))
     if users.value.enforces_mtls:
-        fix = "use another cluster, or allow connections without a certificate: " + Command(
-            "mtls release", cluster=SAME_CLUSTER
-        )
-        return _requirement(what, "the cluster enforces mutual TLS", "KMS has no client certificate", fix)
+        release = Command("mtls release", cluster=SAME_CLUSTER)
+        advice = "use another cluster, or allow connections without a certificate: " + release
+        return _requirement(what, "the cluster enforces mutual TLS", "KMS has no client certificate", advice)
     return replace(_requirement(what, "", "", fix), grade=Grade.INFERRED)
 
 

@@ -104,7 +104,7 @@ _CRYPTOGRAPHY = (
         _MEDIUM,
         "client certificates (mTLS) should be required",
         "a stolen password is enough to use keys from any host that reaches the HSMs",
-        Command("mtls status", cluster=SAME_CLUSTER),
+        "",
         "CloudHSM user guide, mutual TLS; NIST SP 800-53 IA-3",
     ),
 )
@@ -116,6 +116,15 @@ _USERS = (
         "if the only admin is locked or lost, nobody can manage users, and AWS cannot help",
         Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": "admin"}),
         "CloudHSM user guide, best practices for HSM users",
+    ),
+    # Advice is printed in this order. MFA comes before the quorum, which would have to approve each enrolment.
+    rule(
+        "US-04",
+        _HIGH,
+        "admins should use MFA",
+        "a stolen password is enough to manage all users",
+        "",
+        "CloudHSM user guide, MFA for users; NIST SP 800-53 IA-2(1); PCI DSS 8.4",
     ),
     rule(
         "US-02",
@@ -132,14 +141,6 @@ _USERS = (
         "if one approver is lost, users can never be changed again",
         "",
         "CloudHSM user guide, best practices for HSM users",
-    ),
-    rule(
-        "US-04",
-        _HIGH,
-        "admins should use MFA",
-        "a stolen password is enough to manage all users",
-        "",
-        "CloudHSM user guide, MFA for users; NIST SP 800-53 IA-2(1); PCI DSS 8.4",
     ),
     rule(
         "US-05",
