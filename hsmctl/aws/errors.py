@@ -17,6 +17,7 @@ from hsmctl.base.aws_profiles import invalid_aws_file
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.extras import package_install_command
+from hsmctl.base.progress import awaited
 
 if TYPE_CHECKING:
     from botocore.exceptions import ClientError
@@ -118,7 +119,8 @@ def translated(action: str) -> Iterator[None]:
     from botocore.parsers import ResponseParserError
 
     try:
-        yield
+        with awaited(action):
+            yield
     except boto.ClientError as error:
         raise refusal(action, error, str(error.response.get(FIX, _CREDENTIALS))) from error
     except boto.PartialCredentialsError as error:

@@ -22,7 +22,7 @@ from hsmctl.base.home_paths import at_home
 from hsmctl.base.password_flaws import looks_like_json, stray_characters
 from hsmctl.base.text_file import decoded, read_limited
 from hsmctl.base.text_format import shell_word
-from hsmctl.base.time_limit import SILENCE_SECONDS, patience
+from hsmctl.base.time_limit import SILENCE_SECONDS, more_time, patience
 
 _SHOWN = "•••"
 _ENCRYPTED = frozenset({"SecretService", "libsecret", "kwallet", "macOS", "Windows"})
@@ -411,7 +411,9 @@ def _from_command(source: Source, seconds: float) -> Secret:
     try:
         run = run_limited(words, seconds)
     except subprocess.TimeoutExpired:
-        raise Unreachable(words[0], f"timed out after {seconds:g} s", "run the command yourself to see why") from None
+        raise Unreachable(
+            words[0], f"timed out after {seconds:g} s", f"run the command yourself to see why; or {more_time()}"
+        ) from None
     except OSError as error:
         raise UsageError(words[0], error.strerror or str(error), "correct the command in the context") from error
     if run.returncode:

@@ -22,7 +22,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.text_format import printable
-from hsmctl.base.time_limit import end_of_limit
+from hsmctl.base.time_limit import deadline_for_answer, end_of_limit
 from hsmctl.host.host_choice import HostSearch
 from hsmctl.host.io.host_files import HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
@@ -174,7 +174,7 @@ class LibraryCheck:
         folder = folders.get(host) or CLI_FOLDER
         paths = f"{module.environment.get(_OTHER_FILE, '')}\n{folder}\n{module.path}\n"
         with closing(self._hosts().shared(host, deadline)) as machine:
-            run = machine.run(_READ, paths.encode(), deadline)
+            run = machine.run(_READ, paths.encode(), deadline_for_answer(deadline))
             complaint = printable(run.stderr.decode(errors="replace").strip().removeprefix("cat: "))
             parts = run.stdout.decode(errors="replace").split("\0", 3)
             if len(parts) < 4:
@@ -202,13 +202,11 @@ class LibraryCheck:
         if names_cluster and configuration.of(cluster_id) is not None and not names_aws(self._context):
             _logger.info("the addresses of %s were not checked, because the context names no AWS account", library)
             return None
+        if names_cluster:  # the login goes on without AWS, and needs the other half of the time
+            deadline = (self._clock.monotonic() + deadline) / 2
         try:
-            cluster, clusters = within(
-                lambda: self._account().with_neighbors(cluster_id),
-                "AWS",
-                clock=self._clock,
-                deadline=(self._clock.monotonic() + deadline) / 2,  # the login needs the other half
-            )
+            read_clusters = partial(self._account().with_neighbors, cluster_id)
+            cluster, clusters = within(read_clusters, "AWS", clock=self._clock, deadline=deadline)
         except (Denied, Unreachable, UsageError) as error:
             if configuration.of(cluster_id) is None:
                 why = "its library is configured for another cluster"

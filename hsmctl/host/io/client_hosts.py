@@ -15,7 +15,7 @@ from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.progress import awaited
 from hsmctl.base.settings.hints import HOST, set_client
-from hsmctl.base.time_limit import deadline_for_answer
+from hsmctl.base.time_limit import deadline_for_answer, more_time, timed_out
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.open_ssh import exec_hint, has_control_master, ssh_without_prompt
@@ -98,10 +98,15 @@ class HostConnections:
         if name not in self._commands and name not in self._addresses:
             raise unknown_client(name, (*self._addresses, *self._commands))
         give_up_at = deadline_for_answer(deadline)
-        with awaited(f"the connection to {name}"):
-            if name in self._commands:
-                return ExecHost(name, self._commands[name], give_up_at)
-            return self._over_ssh(name, give_up_at, extendable=extendable or give_up_at < deadline)
+        try:
+            with awaited(f"the connection to {name}"):
+                if name in self._commands:
+                    return ExecHost(name, self._commands[name], give_up_at)
+                return self._over_ssh(name, give_up_at, extendable=extendable or give_up_at < deadline)
+        except Unreachable as error:
+            if time.monotonic() >= give_up_at and "--timeout" not in error.hint:
+                error.hint += f"; or {more_time()}"
+            raise
 
     def _over_ssh(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
         """Give a ProxyCommand the context's account and region, then the user's own: the host may be elsewhere."""
@@ -161,7 +166,7 @@ class LocalHost:
             run = run_limited(command, _time_left(deadline), stdin, process_group=0)
         except subprocess.TimeoutExpired as error:
             fix = "the command may have run; check the load of this machine"
-            raise Unreachable(f"no answer from {command[0]}", "timed out", fix) from error
+            raise timed_out(f"no answer from {command[0]}", fix=fix) from error
         except OSError as error:
             return CommandResult(127, b"", f"{command[0]}: {error.strerror}".encode())  # as a shell says it
         return CommandResult(run.returncode, run.stdout, run.stderr)

@@ -19,6 +19,7 @@ from hsmctl.base import time_limit
 from hsmctl.base.bytestream import ByteStream
 from hsmctl.base.child_process import LARGEST_OUTPUT
 from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.base.progress import awaited
 from hsmctl.base.text_format import printable, shortened
 from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.client_host import CommandResult
@@ -235,7 +236,8 @@ class FramedShells:
         Raises:
             Unreachable: it did not come; the shell is ended.
         """
-        printed = shell.read_until(end, deadline)
+        with awaited(f"an answer from {self._host}"):
+            printed = shell.read_until(end, deadline)
         if printed is not None:
             return printed
         is_late = time.monotonic() >= deadline
@@ -292,7 +294,11 @@ class FramedShells:
         if session.read_until(marker, deadline) is not None:
             session.skip_errors()
             return
-        outcome = "timed out" if time.monotonic() >= deadline else "the session ended"
+        outcome = "the session ended"
+        fix = self._no_shell_fix
+        if time.monotonic() >= deadline:
+            outcome = "timed out"
+            fix += f"; or {time_limit.more_time()}"
         session.close()
         quotation = session.quotation()
         if _WINDOWS.search(quotation):
@@ -300,7 +306,7 @@ class FramedShells:
             fix = "use a Linux host for cloudhsm-cli; net explain needs only the source of this client"
             raise Unreachable(f"{self._host} is a Windows host", why, fix)
         why = f'{outcome} after "{quotation}"' if quotation else f"{outcome} without any output"
-        raise Unreachable(f"no shell on {self._host}", why, self._no_shell_fix)
+        raise Unreachable(f"no shell on {self._host}", why, fix)
 
 
 class FramedTerminal:

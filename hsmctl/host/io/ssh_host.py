@@ -15,6 +15,7 @@ from functools import partial
 import paramiko
 
 from hsmctl.base.errors import Unreachable, reason
+from hsmctl.base.time_limit import timed_out
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.framed_shell import FramedSession, FramedShells, FramedTerminal
 from hsmctl.host.io.ssh_connection import SshConnection
@@ -121,7 +122,7 @@ class SshHost:
 
     def _add_connection(self, deadline: float) -> SshConnection:
         if time.monotonic() >= deadline:
-            raise Unreachable(f"no answer from {self.name}", "timed out", self._connection_fix)
+            raise timed_out(f"no answer from {self.name}", fix=self._connection_fix)
         if self._closed.is_set():
             raise self._lost("it was closed")
         connection = self._connect(deadline)
