@@ -24,6 +24,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.change.storage import Hold
+from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
@@ -499,6 +500,8 @@ class KeyChange(Service):
             token.objects.destroy(key)
             with after_change(f"the token accepted the deletion of {key.identity}"):
                 remaining = _same_on(token, key)
+            if key.identity.object_class is ObjectClass.CERTIFICATE:
+                self.use(CertificateNotes).note_stored(replica, token, deleted=key)
         if remaining:
             raise Conflict(
                 f"{key.identity} was not deleted",
@@ -533,9 +536,11 @@ class KeyChange(Service):
                 replica, change.reference, key.identity, wanted, change.bundle or ""
             )
         else:
-            with self.use(PlannedTokens).opened_for(step, results) as (_, token):
+            with self.use(PlannedTokens).opened_for(step, results) as (replica, token):
                 self._record_change(step)
                 token.objects.change(key, wanted)
+                if key.identity.object_class is ObjectClass.CERTIFICATE:
+                    self.use(CertificateNotes).note_stored(replica, token)
         return {}
 
     def _record_change(self, step: Step) -> None:
