@@ -20,13 +20,15 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.hints import set_client, set_token_cluster
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import deadline_for_extras, seconds_left
+from hsmctl.cluster.audit_logs import MEDIUM_LOG, AuditLogs, LogRequest, shortly_before
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
-from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.backup import shared_with
+from hsmctl.cluster.rules.hsm_log import HsmLog
+from hsmctl.cluster.rules.log_search import FAILED_LOGINS
 from hsmctl.cluster.rules.past_drills import failure_of
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
@@ -260,7 +262,7 @@ class PostureChecks(Service):
             "audit_log": lambda: self.use(AwsAccountRecords).audit_log(cluster.cluster_id),
             "keys": lambda: self._check_keys(cluster, until),
             "clients": lambda: dict(self.use(ClientChecks).check(cluster, (), seconds=seconds_left())),
-            "audit_entries": lambda: self._audit_entries(cluster.cluster_id),
+            "audit_entries": lambda: self._audit_entries(cluster.cluster_id, until),
         }
 
     def _policies(self, cluster: Cluster, *, with_keys: bool) -> CoverageReport:
@@ -272,17 +274,23 @@ class PostureChecks(Service):
             return checks.check(cluster, frozenset({EvidenceLevel.CONTROL, EvidenceLevel.HOST, EvidenceLevel.LOGIN}))
         return report
 
-    def _audit_entries(self, cluster_id: str) -> Mapping[str, Sequence[AuditEntry]]:
-        log = self.use(AwsAuditLog)
+    def _audit_entries(self, cluster_id: str, deadline: float) -> Mapping[str, HsmLog]:
         now = self.clock.now()
         since = now - timedelta(days=1)
-        hsms = tuple(log.streams(cluster_id, since))
-        found = in_batches(self.connection, hsms, lambda hsm: log.entries(cluster_id, hsm, since, now))
-        if any(each.unreadable and not each.entries for each in found):
+        streams = self.use(AwsAuditLog).streams(cluster_id, since)
+        hsm_ids = [stream for stream in streams if stream != cluster_id]  # that one is about certificates
+        request = LogRequest(
+            cluster_id=cluster_id, since=since, until=now, whole_up_to=MEDIUM_LOG, searches=(FAILED_LOGINS,)
+        )
+        logs = self.use(AuditLogs).read(request, hsm_ids, shortly_before(deadline, self.clock))
+        errors = [log.error for log in logs.values() if log.error]
+        if errors and not any(log.entries for log in logs.values()):
+            raise errors[0]
+        if any(log.unreadable and not log.entries for log in logs.values()):
             raise Conflict(
                 f"audit log of {cluster_id}", "its format is not known", Command("timeline", cluster=cluster_id)
             )
-        return {hsm: each.entries for hsm, each in zip(hsms, found, strict=True)}
+        return logs
 
     @property
     def _instances(self) -> Mapping[str, str]:

@@ -6,21 +6,22 @@ added to that file while it is read, with the documented `configure-cli add-clus
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
-from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
-from hsmctl.base.evidence import Failed
-from hsmctl.base.fanout import each, within
+from hsmctl.base.fanout import within
 from hsmctl.base.settings.hints import ADDRESS, set_client
 from hsmctl.base.text_format import counted
+from hsmctl.cluster.audit_logs import MEDIUM_LOG, AuditLogs, LogRequest
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.cluster.rules.audit_log import CREATES, TOMBSTONE
+from hsmctl.cluster.rules.log_search import searches_for
 from hsmctl.connection import Service
 from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.client_check import ClientState, ConfiguredCluster
@@ -31,6 +32,7 @@ from hsmctl.recovery.rules.drill_steps import DrillClient
 from hsmctl.recovery.rules.interim import InterimEvidence, log_period
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
 from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.evidence.key_events import handle_of
 
 
 class DrillReader(Service):
@@ -61,10 +63,18 @@ class DrillReader(Service):
                 self.unconfigure(host, cluster.cluster_id, own_file=own_file)
 
     def read_interim(
-        self, host: str, manifest: Manifest, backup_at: datetime, failed_users: Collection[str]
+        self,
+        host: str,
+        manifest: Manifest,
+        backup_at: datetime,
+        failed_users: Collection[str],
+        references: Sequence[str],
     ) -> InterimEvidence:
-        """Read the logs and today's contents of the original cluster, if it exists. No failed login is repeated."""
-        evidence = self._logs(manifest.cluster_id, *log_period(manifest.taken_at, backup_at))
+        """Read the logs and today's contents of the original cluster, if it exists.
+
+        The `failed_users` do not log in again. `references` are those of the keys that differ.
+        """
+        evidence = self._logs(manifest.cluster_id, *log_period(manifest.taken_at, backup_at), references)
         users = tuple(user for user in manifest.listed_by if user not in failed_users)
 
         def read_today() -> RestoredContents:
@@ -77,21 +87,19 @@ class DrillReader(Service):
                 evidence = replace(evidence, today=(*today.users, *today.keys))
         return evidence
 
-    def _logs(self, cluster_id: str, since: datetime, until: datetime) -> InterimEvidence:
-        audit = self.use(AwsAuditLog)
+    def _logs(self, cluster_id: str, since: datetime, until: datetime, references: Sequence[str]) -> InterimEvidence:
         try:
-            hsm_ids = [stream for stream in audit.streams(cluster_id, since) if stream != cluster_id]
+            hsm_ids = [stream for stream in self.use(AwsAuditLog).streams(cluster_id, since) if stream != cluster_id]
         except HsmctlError as error:
             return InterimEvidence(log_failure=str(error))
-        logs = {}
-        failure = ""
-        read = partial(audit.entries, cluster_id, since=since, until=until)
-        for hsm_id, outcome in each(hsm_ids, read, clock=self.clock):
-            if isinstance(outcome, Failed):
-                failure = str(outcome.error)
-            else:
-                logs[hsm_id] = outcome.value.entries
-        return InterimEvidence(logs=logs, log_failure=failure)
+        searches = searches_for(map(handle_of, references))
+        request = LogRequest(cluster_id=cluster_id, since=since, until=until, whole_up_to=MEDIUM_LOG, searches=searches)
+        logs = self.use(AuditLogs).read(request, hsm_ids)
+        return InterimEvidence(
+            logs={hsm_id: log.entries for hsm_id, log in logs.items()},
+            log_failure=next((log.doubt for log in logs.values() if log.doubt), ""),
+            left_out=frozenset(opcode for log in logs.values() for opcode in log.left_out_of({*CREATES, TOMBSTONE})),
+        )
 
     def unconfigure(self, host: str, cluster_id: str, *, own_file: bool) -> None:
         """Remove the configuration of a temporary cluster, if the host has one."""

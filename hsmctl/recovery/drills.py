@@ -310,7 +310,10 @@ class Drills(Service):
         if not result.differences:
             return result
         yield "looking for changes between the manifest and the backup"
-        evidence = self.use(DrillReader).read_interim(client.host, manifest, base.backup_at, restored.unread.keys())
+        references = [difference.reference for difference in result.differences]
+        evidence = self.use(DrillReader).read_interim(
+            client.host, manifest, base.backup_at, restored.unread.keys(), references
+        )
         return judge_drill(base, manifest, restored, evidence)
 
     def _count(self, cluster: Cluster) -> Wait[int | None]:

@@ -21,20 +21,24 @@ from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.operation import Operation, OperationState, operations
-from hsmctl.cluster.io.audit_log import AwsAuditLog, readable_logs
-from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.rules.audit_log import WRITES
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
+from hsmctl.cluster.rules.hsm_log import HsmLog, shortcoming
+from hsmctl.cluster.rules.log_search import searches_for
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed, SkippedHost
-from hsmctl.host.rules.user import Role
+from hsmctl.host.rules.user import Role, Trouble
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Sighting
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.sync.key_labels import KeyLabels
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.owner_passwords import password_command
 from hsmctl.sync.recent_metrics import RecentMetrics
@@ -50,6 +54,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.cluster_findings import explain_new_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.evidence.key_ages import key_ages, last_key_digests, listed_at, listing_details
+from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
 from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
@@ -77,6 +82,7 @@ _LAST_SECONDS = 2.0
 """The seconds before the time limit in which AWS is asked why a client host is late."""
 _LAST_PART = 0.15
 """The largest part of the time limit that those seconds take."""
+_LOCKS = frozenset({Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE})
 _MOVING = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS)
 
 
@@ -156,7 +162,7 @@ class EvidenceChecks(Service):
             evidence = self._with_more(lambda so_far: _with_health(so_far, metrics), evidence, deadline)
         report = judge(replace(with_unavailable_keys(evidence, memory), at=self.clock.now()))
         if report.problems:
-            report = judge(self._with_past(report, memory, levels, deadline))
+            report = judge(self._with_past(report, memory, levels, began, deadline))
         return report
 
     def _copy_wait(
@@ -239,7 +245,14 @@ class EvidenceChecks(Service):
                 absent_by_period.setdefault((problem.found_in.at, missed_in.at), []).append(problem)
         for (seen_at, missed_at), absent in absent_by_period.items():
             hsm_ids = sorted({*observation.scope.hsms, *absent[0].found_in.scope.hsms})
-            logs = self._logs_between(cluster_id, hsm_ids, seen_at - CLOCKS_APART, missed_at + CLOCKS_APART, deadline)
+            handles = [handle_of(problem.finding.key.reference) for problem in absent if problem.finding.key]
+            request = LogRequest(
+                cluster_id=cluster_id,
+                since=seen_at - CLOCKS_APART,
+                until=missed_at + CLOCKS_APART,
+                searches=searches_for(handles),
+            )
+            logs = self.use(AuditLogs).read(request, hsm_ids, deadline_for_extras(self.clock, deadline))
             for problem in absent:
                 del sightings[problem.finding.problem_id]
                 if sighting := logged_sighting(problem, logs, observation):
@@ -265,18 +278,24 @@ class EvidenceChecks(Service):
         return list({finding.identity: finding for finding in findings if finding}.values())
 
     def _with_past(
-        self, report: CoverageReport, memory: Memory, levels: frozenset[EvidenceLevel], deadline: float | None
+        self,
+        report: CoverageReport,
+        memory: Memory,
+        levels: frozenset[EvidenceLevel],
+        began: datetime,
+        deadline: float | None,
     ) -> ClusterEvidence:
         """Add the audit logs and the ages of keys to the evidence; they are read only if there are problems."""
         evidence = report.evidence
-        recent_logs: Mapping[str, Sequence[AuditEntry]] = {}
+        logs: dict[str, HsmLog] = {}
         if EvidenceLevel.CONTROL in levels and any(map(_logs_can_locate, report.findings)):
-            evidence = replace(evidence, logs=self.logs(evidence, evidence.active, _LOG_PERIOD, deadline))
+            logs = self.logs(evidence, evidence.active, _LOG_PERIOD, deadline)
+            evidence = _with_logs(evidence, logs, began)
             if evidence.missing_keys:
-                # A day's log of a busy HSM takes too long, but its end is enough to show that a key is new.
-                unread = sorted(self._logging_hsm_ids(evidence, deadline) - evidence.logs.keys())
-                recent_logs = self.logs(evidence, unread, SETTLED, deadline)
-        evidence = replace(evidence, ages=key_ages(evidence, memory, {**recent_logs, **evidence.logs}))
+                former_ids = sorted(self._logging_hsm_ids(evidence, deadline) - logs.keys())
+                logs |= self.logs(evidence, former_ids, SETTLED, deadline)
+        ages = key_ages(evidence, memory, {hsm_id: log.entries for hsm_id, log in logs.items()})
+        evidence = replace(evidence, ages=ages)
         return replace(evidence, listed_at=listed_at(evidence, memory))
 
     def _logging_hsm_ids(self, evidence: ClusterEvidence, deadline: float | None) -> set[str]:
@@ -352,17 +371,15 @@ class EvidenceChecks(Service):
 
     def logs(
         self, evidence: ClusterEvidence, hsm_ids: Sequence[str], period: timedelta, deadline: float | None
-    ) -> Mapping[str, Sequence[AuditEntry]]:
-        """Return the audit logs of the last period that can be read in half of the remaining time."""
+    ) -> dict[str, HsmLog]:
+        """Read the audit logs of the last period, with all about the keys and users that differ, as time allows."""
+        handles = [handle_of(key.reference) for key in evidence.missing_keys]
+        users = [user.name for user in evidence.users or () if {*user.troubles} & _LOCKS]
         now = self.clock.now()
-        return self._logs_between(evidence.cluster_id, hsm_ids, now - period, now, deadline)
-
-    def _logs_between(
-        self, cluster_id: str, hsm_ids: Sequence[str], start: datetime, end: datetime, deadline: float | None
-    ) -> Mapping[str, Sequence[AuditEntry]]:
-        return readable_logs(
-            self.connection, cluster_id, hsm_ids, start, end, deadline_for_extras(self.clock, deadline)
+        request = LogRequest(
+            cluster_id=evidence.cluster_id, since=now - period, until=now, searches=searches_for(handles, users)
         )
+        return self.use(AuditLogs).read(request, hsm_ids, deadline_for_extras(self.clock, deadline))
 
     def check_policies(self, cluster: Cluster) -> CoverageReport:
         """Judge users and policies without asking for a password, and store their problems for the other commands."""
@@ -457,6 +474,7 @@ class EvidenceChecks(Service):
         listing = listings.through(
             console, logins, deadline=listing_deadline, after_listing=read_enforcement, wait=wait
         )
+        self.use(KeyLabels).remember(evidence.cluster_id, listing)
         evidence = replace(_with_listing(evidence, listing), enforcement=enforcement)
         for user, error in listing.unaccepted_errors.items():
             if user in absent_users:
@@ -535,6 +553,18 @@ def _seems_silent(evidence: ClusterEvidence) -> bool:
     counted_hsms = evidence.counts.get(KEY_METRIC, {}).keys()
     count_missing = bool(evidence.counts) and not counted_hsms >= {*evidence.active}
     return host_failed or hsm_unconnected or count_missing
+
+
+def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: datetime) -> ClusterEvidence:
+    """Add the logs of the HSMs, and what is wrong with them. `began` is the time before the check logged in."""
+    failures = {hsm_id: log.doubt for hsm_id, log in logs.items() if log.doubt}
+    failures |= {hsm_id: "too many changes of users" for hsm_id, log in logs.items() if log.left_out_of(WRITES)}
+    return replace(
+        evidence,
+        logs={hsm_id: log.entries for hsm_id, log in logs.items() if log.entries or not log.error},
+        log_failures=failures,
+        log_shortcoming=shortcoming(logs.values(), began if evidence.as_user else None),
+    )
 
 
 def _logs_can_locate(finding: CoverageFinding) -> bool:

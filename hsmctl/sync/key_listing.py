@@ -20,13 +20,14 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import each, late, within
 from hsmctl.base.progress import Activity, followed
 from hsmctl.base.time_limit import end_of_limit, patience
-from hsmctl.cluster.io.audit_log import readable_logs
+from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
 from hsmctl.cluster.rules.count_gaps import latest, recent
 from hsmctl.connection import Service, is_stored
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.check_sources import required_users
+from hsmctl.sync.key_labels import KeyLabels
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.sync.rules.evidence.key_events import has_unlisted_key
@@ -88,6 +89,7 @@ class KeyListings(Service):
         with self.connection.console.open(cluster.cluster_id, host) as console:
             logins = self.logins(cluster.cluster_id, console.users(), may_prompt=may_prompt, first=first, only=only)
             listing = self.through(console, logins, deadline=deadline)
+        self.use(KeyLabels).remember(cluster.cluster_id, listing)
         return replace(listing, count=self.count(cluster, metrics, deadline, listing))
 
     def logins(
@@ -231,12 +233,11 @@ class KeyListings(Service):
         listed_at: datetime,
         deadline: float | None,
     ) -> bool:
-        """Return whether the audit logs show a key that is newer than the last counts, and none of the listed keys."""
+        """Return whether the audit logs show a token key that is newer than the last counts, and was not listed."""
         counted_at = min(values[-1].at for values in samples.values())
-        logs = readable_logs(
-            self.connection, cluster_id, tuple(samples), counted_at, self.clock.now(), self._count_deadline(deadline)
-        )
-        return has_unlisted_key(logs, keys, listed_at)
+        request = LogRequest(cluster_id=cluster_id, since=counted_at, until=self.clock.now())
+        logs = self.use(AuditLogs).read(request, tuple(samples), self._count_deadline(deadline))
+        return has_unlisted_key({hsm_id: log.entries for hsm_id, log in logs.items()}, keys, listed_at)
 
     def _count_deadline(self, deadline: float | None) -> float:
         return min(self.clock.monotonic() + patience(), deadline or end_of_limit(self.clock))

@@ -20,11 +20,13 @@ from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
 from hsmctl.base.text_format import counted
 from hsmctl.cluster.rules.count_gaps import SETTLED
+from hsmctl.cluster.rules.hsm_log import shortcoming
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Memory
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.key_labels import KeyLabels
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
@@ -94,6 +96,7 @@ class ReplicaCliChecks(Service):
         self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool
     ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, ClusterKeyListing]:
         """Return the comparison, when new missing keys were made, the keys of each row, and whose they are."""
+        began = self.clock.now()
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
         with self.connection.console.open(cluster.cluster_id, host) as console:
             addresses = _addresses(cluster, console)
@@ -125,11 +128,13 @@ class ReplicaCliChecks(Service):
             raise Conflict(cluster.cluster_id, "its ACTIVE HSMs changed during the check", "try again")
         scope = replace(report.scope, users=tuple(login.user.lower() for login in logins))
         by_hsm = {hsm.hsm_id: listing for hsm, listing in zip(hsms, listings, strict=True)}
-        made_at = self._new_keys(cluster, cluster_listing, by_hsm, memory, deadline)
+        made_at, log_shortcoming = self._new_keys(cluster, cluster_listing, by_hsm, memory, began, deadline)
         listing = replace(run.left_out, keys=tuple(cluster_listing.keys.values()), listed_by=scope.users)
+        self.use(KeyLabels).remember(cluster.cluster_id, listing)
         if listing.unlisted:
             listing = replace(listing, count=self.use(KeyListings).count(cluster, deadline=deadline, listing=listing))
-        return replace(report, scope=scope, reads=len(logins) * reads), made_at, run.listed_keys(by_hsm), listing
+        report = replace(report, scope=scope, reads=len(logins) * reads, log_shortcoming=log_shortcoming)
+        return report, made_at, run.listed_keys(by_hsm), listing
 
     def _new_keys(
         self,
@@ -137,15 +142,20 @@ class ReplicaCliChecks(Service):
         cluster_listing: Listing,
         listings: Mapping[str, Listing],
         memory: Memory,
+        began: datetime,
         deadline: float,
-    ) -> Mapping[Identity, datetime]:
-        """Return when the missing keys were made that logs show as new, unless an HSM that lacks one has had it."""
+    ) -> tuple[Mapping[Identity, datetime], str]:
+        """Return when the missing keys were made that logs show as new, unless an HSM that lacks one has had it.
+
+        The second value says what is wrong with the logs, if that leaves the age of a key unknown.
+        """
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(listings), keys=tuple(cluster_listing.keys.values())
         )
         if not evidence.missing_keys:
-            return {}
-        logs = self.use(EvidenceChecks).logs(evidence, evidence.active, SETTLED, deadline)
+            return {}, ""
+        hsm_logs = self.use(EvidenceChecks).logs(evidence, evidence.active, SETTLED, deadline)
+        logs = {hsm_id: log.entries for hsm_id, log in hsm_logs.items()}
         ages = key_ages(evidence, memory, logs)
         logged = logged_keys(evidence.missing_keys, logs, {})
         made_at = {}
@@ -155,7 +165,9 @@ class ReplicaCliChecks(Service):
             holders = {hsm_id for hsm_id, listing in listings.items() if key.reference in listing.keys}
             if age.made_at and not age.was_everywhere and not events.deleted and events.holders <= holders:
                 made_at[as_key(key).identity] = age.made_at
-        return made_at
+        if all(age.earliest or age.was_everywhere or age.is_overdue for age in ages.values()):
+            return made_at, ""
+        return made_at, shortcoming(hsm_logs.values(), began)
 
     def _reading(self, cluster: Cluster, hsm: Hsm, address: str, keys: tuple[Key, ...], login: Login) -> Reading:
         replica = Replica(

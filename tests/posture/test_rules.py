@@ -17,6 +17,7 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import FindingLevel, Severity
 from hsmctl.base.waiver import Waiver
 from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
@@ -74,9 +75,10 @@ def client(level):
     return Ok({"app1": Ok((ClientFinding(host="app1", component="cli", what="CA", level=level, says="its CA"),))})
 
 
-def logins(*numbers):
+def logins(*numbers, opcode="CN_LOGIN"):
     at = NOW - timedelta(hours=1)
-    return Ok({HSMS[0]: [AuditEntry(at=at, sequence=each, opcode="CN_LOGIN", code=0, response="") for each in numbers]})
+    entries = [AuditEntry(at=at, sequence=number, opcode=opcode, code=0, response="") for number in numbers]
+    return Ok({HSMS[0]: HsmLog(entries=entries)})
 
 
 def admin(name: str, **more: str) -> HsmUser:
@@ -401,7 +403,7 @@ DECEPTIVE = {
     "LG-06": alarm(dimensions={"ClusterID": CLUSTER}),
     "LG-07": {"alarms": Ok((*CAPACITY[:2], replace(CAPACITY[2], operator="GreaterThanThreshold")))},
     "LG-08": {"watches": Ok((EventWatch(name="f", operations=DELETIONS, recipients=PAGER, log_group="shop"),))},
-    "LG-09": {"audit_entries": Ok({HSMS[0]: [replace(logins(1).value[HSMS[0]][0], opcode="CN_ZEROIZE")]})},
+    "LG-09": {"audit_entries": logins(1, opcode="CN_ZEROIZE")},
     "LG-10": {"trails": Ok((replace(TRAIL, is_logging=False), replace(TRAIL, kms_key="")))},
 }
 """Facts that only look as if the rule passed."""

@@ -369,7 +369,7 @@ def test_what_is_dropped_changes_no_answer(drawn):
 
 
 def test_nothing_is_said_about_the_content_of_unread_logs(office):
-    def entries(*_):
+    def entries(*_, **__):
         raise Denied("logs:FilterLogEvents", "not allowed")
 
     office.check("ann", MISSING)

@@ -10,18 +10,20 @@ from support.world import CLUSTER, HSMS, NOW
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.sync.key_listing import KeyListings
 
+COPIED = "CN_EXTRACT_MASKED_OBJECT_USER"
 MADE = "CN_GENERATE_KEY"
 
 
 @pytest.mark.parametrize(
     ("events", "covers_all"),
     [
-        ([(MADE, 99, 10)], False),
-        ([(MADE, 99, 600)], True),
-        ([(MADE, 4, 10)], True),
-        ([(MADE, 99, 10), ("CN_TOMBSTONE_OBJECT", 99, 5)], True),
+        ([(MADE, 99, 10), (COPIED, 99, 10)], False),
+        ([(MADE, 99, 10)], True),
+        ([(MADE, 99, 600), (COPIED, 99, 600)], True),
+        ([(MADE, 4, 10), (COPIED, 4, 10)], True),
+        ([(MADE, 99, 10), (COPIED, 99, 10), ("CN_TOMBSTONE_OBJECT", 99, 5)], True),
     ],
-    ids=["newer", "older", "listed", "deleted"],
+    ids=["newer", "session key", "older", "listed", "deleted"],
 )
 def test_all_keys_is_not_said_on_an_outdated_count(tmp_path, events, covers_all):
     world = ScheduledWorld.at(tmp_path)

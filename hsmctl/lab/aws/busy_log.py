@@ -17,6 +17,7 @@ from hsmctl.lab.hsm.audit_log import HsmLogEntry, session_key_request
 _MICROSECONDS_APART = 86_400
 _SESSIONS = 60_000
 """After this many requests, the handles of sessions and keys are used again."""
+_LONGEST_HANDLE = 8
 _REQUEST = session_key_request("web_cu")
 _SEQUENCE = re.compile(r"(?<=Sequence No : )\w+")
 _DIGIT = re.compile(r"[0-9a-f]")
@@ -45,7 +46,7 @@ class BusyLog:
 
     def matching(self, positions: range, pattern: TermPattern) -> Iterator[tuple[int, HsmLogEntry]]:
         """Yield the entries at these positions that match, in the order of the positions."""
-        kinds = {kind for kind in range(len(_REQUEST)) if self._may_match(kind, pattern)}
+        kinds = self._matching_kinds(positions, pattern)
         candidates: Sequence[int] = positions
         if not kinds:
             candidates = [position for position in self._stored_positions if position in positions][:: positions.step]
@@ -68,10 +69,13 @@ class BusyLog:
         return HsmLogEntry(entry.milliseconds, _SEQUENCE.sub(f"{position:#x}", entry.text))
 
     def _milliseconds(self, number: int) -> int:
-        return self._since + number * _MICROSECONDS_APART // 1000
+        return self._microseconds(number) // 1000
+
+    def _microseconds(self, number: int) -> int:
+        return self._since * 1000 + number * _MICROSECONDS_APART
 
     def _text(self, number: int, position: int) -> str:
-        microseconds = self._since * 1000 + number * _MICROSECONDS_APART
+        microseconds = self._microseconds(number)
         request, kind = divmod(number, len(_REQUEST))
         return _REQUEST[kind].format(
             time=f"{_second(microseconds // 10**6)}.{microseconds % 10**6:06}, usecs:{microseconds}",
@@ -80,14 +84,35 @@ class BusyLog:
             key=0x1000000 + request % _SESSIONS,
         )
 
-    def _may_match(self, kind: int, pattern: TermPattern) -> bool:
-        """Return False if no entry of this kind matches, whatever its numbers are; that saves computing them."""
-        if not self._computed or any(term in _REQUEST[kind] for term in pattern.excluded):
-            return False
-        shapes = "".join(_DIGIT.sub("0", self._text(kind, 16**digits)) for digits in range(8))
-        if pattern.alternatives:
-            return any(_DIGIT.sub("0", term) in shapes for term in pattern.alternatives)
-        return all(_DIGIT.sub("0", term) in shapes for term in pattern.required)
+    def _matching_kinds(self, positions: range, pattern: TermPattern) -> set[int]:
+        """Return the kinds of entry that may match at these positions, so that the others need not be computed."""
+        if not self._computed or not positions:
+            return set()
+        first, last = sorted((positions[0], positions[-1]))
+        times = ""
+        if any(map(_is_long_number, (*pattern.required, *pattern.alternatives))):
+            start = self._microseconds(first - len(self._stored))
+            end = self._microseconds(last + 1)
+            times = str(list(range(start, end, _MICROSECONDS_APART)))
+
+        def may_have(kind: int, term: str) -> bool:
+            if _is_long_number(term):
+                return term in times
+            shapes = "".join(_DIGIT.sub("0", self._text(kind, 16**digits)) for digits in range(8))
+            return _DIGIT.sub("0", term) in shapes
+
+        return {
+            kind
+            for kind, template in enumerate(_REQUEST)
+            if not any(term in template for term in pattern.excluded)
+            and all(may_have(kind, term) for term in pattern.required)
+            and (not pattern.alternatives or any(may_have(kind, term) for term in pattern.alternatives))
+        }
+
+
+def _is_long_number(term: str) -> bool:
+    """Return whether only the time of a computed entry has so many digits."""
+    return term.isdecimal() and len(term) > _LONGEST_HANDLE
 
 
 def _time_of(entry: HsmLogEntry) -> int:

@@ -10,7 +10,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.key.rules.lint import LintResult
@@ -112,7 +112,7 @@ class ClusterFacts:
     """The VPCs with an endpoint for CloudHSM's API."""
     clients: Outcome[Mapping[str, Outcome[tuple[ClientFinding, ...]]]] = _NOT_ASKED
     """The result of `client check`, by host."""
-    audit_entries: Outcome[Mapping[str, Sequence[AuditEntry]]] = _NOT_ASKED
+    audit_entries: Outcome[Mapping[str, HsmLog]] = _NOT_ASKED
     """The entries of the last day, by HSM."""
 
     @property

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 
 from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.text_format import counted
-from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, gaps
+from hsmctl.cluster.rules.audit_log import LOGIN, SUCCESS, gaps
+from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.posture.rules.aws_commands import aws
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import Observation, broken, kept, not_applicable, or_kept, unknown
@@ -48,22 +49,33 @@ def audit_kept(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[Observatio
         yield kept(f"audit logs are kept {how_long(group.kept_days)}")
 
 
-def audit_events(logs: Mapping[str, Sequence[AuditEntry]], facts: ClusterFacts) -> Iterator[Observation]:
-    """LG-09. The stream of the certificates is no HSM's."""
-    logs = {name: entries for name, entries in logs.items() if name != facts.cluster.cluster_id}
-    if not any(logs.values()):
+def audit_events(logs: Mapping[str, HsmLog], facts: ClusterFacts) -> Iterator[Observation]:
+    """Check the last day's audit logs for gaps, zeroization and failed logins (LG-09)."""
+    if not any(log.entries for log in logs.values()):
         return iter((not_applicable("no HSM has logged anything in the last 24 hours"),))
-    found = (broken(f"{hsm}: {says}", hsm) for hsm, entries in logs.items() for says in _suspicious(entries, facts.at))
-    return or_kept(found, f"entries of {counted(len(logs), 'HSM')} read: {sum(map(len, logs.values())):,}")
-
-
-def _suspicious(entries: Sequence[AuditEntry], now: datetime) -> Iterator[str]:
-    yield from (
-        f"entries {gap.first} to {gap.last} are missing" for gap in gaps(entries) if now - gap.before > _MAY_BE_LATE
+    observations = [
+        broken(f"{hsm_id}: {says}", hsm_id) for hsm_id, log in logs.items() for says in _suspicious(log, facts.at)
+    ]
+    observations += (
+        unknown(f"{hsm_id}: only the newest entries were read: {log.error}", hsm_id, log.error.hint)
+        for hsm_id, log in logs.items()
+        if log.error
     )
-    yield from (f"zeroize requested at {each.at:%H:%M} UTC" for each in entries if each.opcode == "CN_ZEROIZE")
-    failed = sum(each.opcode == "CN_LOGIN" and each.code != SUCCESS for each in entries)
-    if failed >= _MANY_FAILED_LOGINS:
+    says = f"entries of {counted(len(logs), 'HSM')} read: {sum(len(log.entries) for log in logs.values()):,}"
+    if filtered_before := max(filter(None, (log.filtered_before for log in logs.values())), default=None):
+        says = "no zeroize and few failed logins; the logs are large, so gaps were looked for only since "
+        says += f"{filtered_before:%H:%M} UTC"
+    return or_kept(observations, says)
+
+
+def _suspicious(log: HsmLog, now: datetime) -> Iterator[str]:
+    lasting_gaps = (gap for gap in gaps(log.entries) if now - gap.before > _MAY_BE_LATE)
+    yield from (f"entries {gap.first} to {gap.last} are missing" for gap in lasting_gaps)
+    yield from (f"zeroize requested at {entry.at:%H:%M} UTC" for entry in log.entries if entry.opcode == "CN_ZEROIZE")
+    failed = sum(entry.opcode == LOGIN and entry.code != SUCCESS for entry in log.entries)
+    if log.has_too_many_matches:
+        yield f"at least {failed} failed logins"
+    elif failed >= _MANY_FAILED_LOGINS:
         yield f"{failed} failed logins"
 
 

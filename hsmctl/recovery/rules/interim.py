@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from enum import Enum, auto
 
-from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, gaps
+from hsmctl.cluster.rules.audit_log import CREATES, SUCCESS, TOMBSTONE, AuditEntry, gaps
 from hsmctl.recovery.rules.manifest import USER, BackupDifference, Manifest, ManifestEntry, Mismatch, differences
-from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, CREATES, DESTROY_SESSION_KEY, TOMBSTONE, handle_of
+from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of, without_session_keys
 from hsmctl.sync.rules.sightings import CLOCKS_APART
 
 _SHARE = "CN_SHARE_OBJECT"
@@ -37,6 +37,8 @@ class InterimEvidence:
     """By HSM, for the `log_period`."""
     log_failure: str = ""
     """Why they could not be read completely."""
+    left_out: frozenset[str] = frozenset()
+    """The opcodes that are so frequent that they were read only for the keys that differ."""
     today: tuple[ManifestEntry, ...] = ()
     """Its users and keys now, as far as they were read; only if the manifest is older than the backup."""
 
@@ -58,10 +60,11 @@ class Interim:
         self._key_opcodes = frozenset({TOMBSTONE}) if self._is_manifest_older else CREATES
         self._user_opcodes = {"CN_DELETE_USER"} if self._is_manifest_older else {"CN_CREATE_USER", "CN_CREATE_CO"}
         entries = sorted(
-            (entry for log in evidence.logs.values() for entry in log if entry.code == SUCCESS),
+            (entry for log in without_session_keys(evidence.logs).values() for entry in log if entry.code == SUCCESS),
             key=lambda entry: entry.at,
         )
         self._backup_at = backup_at
+        self._has_all_key_changes = evidence.left_out.isdisjoint(self._key_opcodes)
         self._events = self._events_by_subject(entries)
         self._keys = {key.reference: key for key in manifest.keys}
         self._known_handles = {handle_of(entry.reference) for entry in (*manifest.keys, *restored)}
@@ -94,14 +97,14 @@ class Interim:
     def blame_count(self, lacking: int) -> Blame:
         """Return why the backup has this many fewer of the keys that were only counted. A count is some minutes old."""
         handles = self._handles_with(self._key_opcodes) - self._known_handles
-        short_lived = self._handles_with(CREATES) & self._handles_with({TOMBSTONE, DESTROY_SESSION_KEY})
+        short_lived = self._handles_with(CREATES) & self._handles_with({TOMBSTONE})
         blames = [self._blame_by_time(self._events_of(handle, self._key_opcodes)) for handle in handles - short_lived]
         if blames.count(Blame.CHANGE) >= lacking:
             return Blame.CHANGE
         has_user_changes = any(
             self._events_of(user, self._user_opcodes) for user in self._manifest.scope.unlisted_users
         )
-        if self.log_doubt or has_user_changes or len(handles) >= lacking:
+        if self.log_doubt or not self._has_all_key_changes or has_user_changes or len(handles) >= lacking:
             return Blame.UNKNOWN
         return Blame.BACKUP
 

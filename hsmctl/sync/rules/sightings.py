@@ -7,12 +7,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, gaps
+from hsmctl.cluster.rules.audit_log import CREATES, INSERT, SUCCESS, TOMBSTONE, AuditEntry, gaps
+from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.state.rules.observation import Finding, Observation, SeenKey, Sighting, Subject, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
-from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, CREATES, INSERT, TOMBSTONE, handle_of
+from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED
 from hsmctl.token.rules.key import ObjectClass, text
 
@@ -110,23 +111,28 @@ def key_sightings(
     return sightings
 
 
-def logged_sighting(
-    problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]], look: Observation
-) -> Sighting | None:
+def logged_sighting(problem: OpenProblem, logs: Mapping[str, HsmLog], look: Observation) -> Sighting | None:
     """What the logs say about a key or user that a look no longer lists. Those of HSMs that are gone count too."""
     key = problem.finding.key
     hsms_then = {*problem.found_in.scope.hsms}
-    if _has_deletion(problem, logs):
+    if _has_deletion(problem, {hsm_id: log.entries for hsm_id, log in logs.items()}):
         return Sighting.DELETED
     if key and key.owner and key.object_class != ObjectClass.PUBLIC and keys_of(key.owner) not in look.scope.subjects:
         # Its owner may only have stopped sharing it.
         return None if hsms_then.issubset(look.scope.hsms) else Sighting.ABSENT
-    whole_logs = {hsm_id for hsm_id, log in logs.items() if not any(gaps(log))}
+    whole_logs = {hsm_id for hsm_id, log in logs.items() if not log.doubt and not any(gaps(log.entries))}
     are_read = whole_logs >= {*hsms_then, *look.scope.hsms}
     are_due = problem.vanished_in is not None and look.at - problem.vanished_in.at >= LOG_DELAY
-    if are_read and are_due and (key is None or key.reference):
+    if are_read and are_due and (key is None or (key.reference and not _are_late(logs, problem))):
         return Sighting.NO_DELETION
     return Sighting.ABSENT
+
+
+def _are_late(logs: Mapping[str, HsmLog], problem: OpenProblem) -> bool:
+    """Whether an HSM's log has entries, but not yet the login of the look that missed the key."""
+    missed_in = problem.vanished_in or problem.found_in
+    asked = (logs[hsm_id] for hsm_id in missed_in.scope.hsms if hsm_id in logs)
+    return any(log.entries and not log.reaches(missed_in.at - CLOCKS_APART) for log in asked)
 
 
 def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]) -> bool:

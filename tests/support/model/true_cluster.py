@@ -155,6 +155,7 @@ class TrueCluster:
             self.made_at[label] = self._timeline.now
             self.harmed_at[label] = self._timeline.now
         self.record(hsm_id, "CN_GENERATE_KEY", label, handle)
+        self.record(hsm_id, "CN_EXTRACT_MASKED_OBJECT_USER", label, handle)
         return label
 
     def repair(self, name):

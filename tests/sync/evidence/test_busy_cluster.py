@@ -13,11 +13,9 @@ from support.sync.busy_days import CONTEXT, RATES, BusyDay, Timing, simulated
 from support.world import HSMS, NOW, World, three_hsms
 
 from hsmctl.base.errors import ExitCode, Unreachable
-from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.checks import SyncChecks
-from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 MINUTE = timedelta(minutes=1)
@@ -148,24 +146,6 @@ def test_the_log_of_an_earlier_key_with_the_same_reference_is_ignored(world):
     log(world, HSMS[0], "CN_TOMBSTONE_OBJECT", 60)
     checked_with(world, OLD)
     assert check(world) == COPYING
-
-
-def test_the_end_of_a_log_that_is_too_long_shows_the_age(world):
-    log(world, HSMS[0], GENERATE, 1)
-
-    class LongLogs:
-        def streams(self, cluster_id, since):
-            return HSMS
-
-        def entries(self, cluster_id, hsm_id, since, until):
-            if until - since > timedelta(hours=1):
-                raise Unreachable("audit log", "too many entries")
-            return world.audit.entries(cluster_id, hsm_id, since, until)
-
-    connection = world.hsmctl(CONTEXT)
-    connection.outside[AwsAuditLog] = LongLogs()
-    report = connection.use(EvidenceChecks).check(three_hsms(), frozenset(EvidenceLevel), may_prompt=True)
-    assert report.exit_code == ExitCode.PARTIAL
 
 
 @pytest.mark.parametrize(

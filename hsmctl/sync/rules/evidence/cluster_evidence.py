@@ -20,7 +20,7 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Level, Scale
-from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.audit_log import AuditEntry, gaps
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
@@ -350,6 +350,10 @@ class ClusterEvidence:
     """What the errors behind these failures advise."""
     logs: Mapping[str, Sequence[AuditEntry]] = field(default_factory=dict)
     """The audit log of each HSM; read only if it can show which HSM causes a finding."""
+    log_failures: Mapping[str, str] = field(default_factory=dict)
+    """By HSM, why its log may lack entries about the findings."""
+    log_shortcoming: str = ""
+    """Why the logs may not show a new key, to follow "the audit logs"."""
     listed_at: tuple[datetime, ...] = ()
     """When earlier checks listed the same missing keys, apart from new ones."""
     ages: Mapping[str, KeyAge] = field(default_factory=dict)
@@ -361,6 +365,13 @@ class ClusterEvidence:
         if self.as_user:
             return (self.as_user, *self.other_users)
         return ()
+
+    @property
+    def whole_logs(self) -> Mapping[str, Sequence[AuditEntry]]:
+        """Return the logs in which the absence of an entry means something."""
+        return {
+            hsm_id: log for hsm_id, log in self.logs.items() if hsm_id not in self.log_failures and not any(gaps(log))
+        }
 
     @property
     def key_scope(self) -> KeyScope | None:

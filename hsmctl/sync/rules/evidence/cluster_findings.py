@@ -197,7 +197,7 @@ def _quorum(evidence: ClusterEvidence, users: Sequence[HsmUser], values: QuorumV
     for service in disputed(values):
         says = "the HSMs require different numbers of approvals"
         repair = Command("quorum set", service, Blank("NUMBER"), cluster=SAME_CLUSTER)
-        clues = tuple(missed_clue(change) for change in missed(evidence.logs) if not change.user)
+        clues = tuple(missed_clue(change) for change in missed(evidence.whole_logs) if not change.user)
         step = NextStep(StepAction.REPAIR, "Set the intended number on every HSM", "", repair)
         too_few = len(approvers(users)) < _FEWEST_APPROVERS
         if too_few and values.get(QuorumTopic.QUORUM) == 0:

@@ -6,13 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
-from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry
+from hsmctl.cluster.rules.audit_log import COPIES, CREATES, INSERT, SUCCESS, TOMBSTONE, AuditEntry
+from hsmctl.cluster.rules.session_keys import session_key_entries
 from hsmctl.host.rules.reported import ReportedKey
 
-CREATES = frozenset({"CN_GENERATE_KEY", "CN_GENERATE_KEY_PAIR", "CN_UNWRAP_KEY", "CN_CREATE_OBJECT", "CN_DERIVE_KEY"})
-INSERT = "CN_INSERT_MASKED_OBJECT_USER"
-TOMBSTONE = "CN_TOMBSTONE_OBJECT"
-DESTROY_SESSION_KEY = "CN_DESTROY_OBJECT"
 CLOCK_DIFFERENCE = timedelta(minutes=1)
 """How far the clock of an HSM can be from that of this machine."""
 
@@ -43,7 +40,9 @@ def logged_keys(
     keys: Sequence[ReportedKey], logs: Mapping[str, Sequence[AuditEntry]], made_after: Mapping[str, datetime]
 ) -> Mapping[str, LoggedKey]:
     """Return each key's log by reference. Entries before `made_after` are about an earlier key with that reference."""
-    events_by_handle = _events(logs)
+    # These are token keys, so one whose copy failed must not be taken for a session key when its session ends.
+    about_keys = {hsm_id: [entry for entry in log if entry.handles] for hsm_id, log in logs.items()}
+    events_by_handle = _events(without_session_keys(about_keys))
     logged = {}
     for key in keys:
         events = events_by_handle.get(handle_of(key.reference), ())
@@ -53,16 +52,34 @@ def logged_keys(
     return logged
 
 
+def without_session_keys(logs: Mapping[str, Sequence[AuditEntry]]) -> dict[str, list[AuditEntry]]:
+    """Return the logs of a cluster's HSMs without the entries that are shown to be about session keys."""
+    remaining = {}
+    for hsm_id, log in logs.items():
+        about_session_keys = session_key_entries(log, has_other_hsms=len(logs) > 1)
+        remaining[hsm_id] = [entry for entry in log if entry not in about_session_keys]
+    return remaining
+
+
 def has_unlisted_key(logs: Mapping[str, Sequence[AuditEntry]], keys: Sequence[ReportedKey], before: datetime) -> bool:
-    """Return whether a key from before this time still exists, and is none of these. Logs name no key's owner."""
+    """Return whether a token key from before this time still exists, and is none of these. `logs` has every HSM."""
     handles: set[int] = set()
-    entries = [(hsm_id, entry) for hsm_id, log in logs.items() for entry in log if entry.code == SUCCESS]
-    for _, entry in sorted(entries, key=_in_time_order):
-        if entry.opcode in CREATES and entry.at <= before:
-            handles.update(entry.handles)
-        elif entry.opcode in (TOMBSTONE, DESTROY_SESSION_KEY):
+    for entry in _token_key_changes(logs):
+        if entry.opcode == TOMBSTONE:
             handles.difference_update(entry.handles)
+        elif entry.at <= before:
+            handles.update(entry.handles)
     return bool(handles.difference(handle_of(key.reference) for key in keys))
+
+
+def _token_key_changes(logs: Mapping[str, Sequence[AuditEntry]]) -> list[AuditEntry]:
+    """Return the entries that show a token key to come or go, oldest first. On several HSMs, its copy shows it."""
+    opcodes = {*COPIES, TOMBSTONE}
+    if len(logs) == 1:
+        opcodes |= CREATES
+    entries = (entry for log in without_session_keys(logs).values() for entry in log)
+    changes = (entry for entry in entries if entry.opcode in opcodes and entry.code == SUCCESS)
+    return sorted(changes, key=lambda entry: (entry.at, entry.sequence))
 
 
 def handle_of(reference: str) -> int:

@@ -105,6 +105,8 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
     may_be_new = location.cause == MISSING and not (age.was_everywhere or age.made_at or age.is_overdue)
     if may_be_new and not location.settled:
         says += "; AWS may still be copying it"
+        if evidence.log_shortcoming:
+            says += f" (its age is unknown because the audit logs {evidence.log_shortcoming})"
     severity = EvidenceSeverity.DRIFT
     if evidence.is_young(key) and location.cause == MISSING and not material:
         # It was reported before the audit log showed its age. That makes it unknown, never OK.

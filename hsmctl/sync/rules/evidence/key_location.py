@@ -23,7 +23,7 @@ from hsmctl.cluster.rules.lasting_gaps import LastingGap
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, Clue, ClusterEvidence, KeyAge, minute
 from hsmctl.sync.rules.evidence.count_history import CountHistory
-from hsmctl.sync.rules.evidence.key_events import LoggedKey, handle_of, logged_keys
+from hsmctl.sync.rules.evidence.key_events import LoggedKey, handle_of, logged_keys, without_session_keys
 
 MISSING = "missing"
 LOST = "lost"
@@ -64,9 +64,10 @@ class KeyLocator:
         self._counted = {key.reference for key in counted_keys}
         self._missing = len(counted_keys)
         self._has_new_keys = len(evidence.overdue_keys) < len(evidence.missing_keys)
-        self._whole_logs = {name: log for name, log in evidence.logs.items() if not any(gaps(log))}
+        self._whole_logs = evidence.whole_logs
+        unbroken_logs = {hsm_id: log for hsm_id, log in evidence.logs.items() if not any(gaps(log))}
         made_after = {reference: age.made_after for reference, age in evidence.ages.items() if age.made_after}
-        self._logged = logged_keys(evidence.missing_keys, self._whole_logs, made_after)
+        self._logged = logged_keys(evidence.missing_keys, unbroken_logs, made_after)
         deletions = Counter(hsm_id for logged in self._logged.values() for hsm_id in logged.deleted)
         self._deletions_fit = (
             self._counts is not None
@@ -92,7 +93,7 @@ class KeyLocator:
         logged = self._logged[key.reference]
         age = self._evidence.ages.get(key.reference, KeyAge())
         counts = self._counts_about(key, logged)
-        hsms, candidates, certain = self._suspects(logged, counts)
+        hsms, candidates, certain = self._suspects(key, logged, counts)
         cause = MISSING
         losers: set[str] = set()
         if logged.deleted:
@@ -127,14 +128,19 @@ class KeyLocator:
             return None
         return counts
 
-    def _suspects(self, logged: LoggedKey, counts: CountGaps | None) -> tuple[set[str], set[str], bool]:
+    def _suspects(
+        self, key: ReportedKey, logged: LoggedKey, counts: CountGaps | None
+    ) -> tuple[set[str], set[str], bool]:
         """The HSMs that lack the key, the candidates, and whether the first are certain."""
         evidence = self._evidence
         deleted = set(logged.deleted)
         key_gaps = counts.gaps if counts else {}
         behind = {hsm_id for hsm_id, gap in key_gaps.items() if gap}
+        # Once a check has seen the key on every HSM, the way it came there says nothing about who has lost it.
+        was_everywhere = evidence.ages.get(key.reference, KeyAge()).was_everywhere
+        failed = frozenset() if was_everywhere else logged.failed
         if not evidence.sees_every_hsm:
-            return deleted, behind | logged.failed, False
+            return deleted, behind | failed, False
         # An HSM that is behind by the number of missing keys lacks each of them.
         by_counts = {hsm_id for hsm_id in behind if key_gaps[hsm_id] == self._missing}
         if counts and len(by_counts) > 1 and not (evidence.sees_every_key or counts.at_once):
@@ -145,16 +151,31 @@ class KeyLocator:
             if deleted <= by_counts:
                 return by_counts, behind, counts_are_certain or deletions_are_certain
             return deleted, behind, deletions_are_certain
-        without_entry = {*evidence.active} - logged.holders
-        by_logs = set()
-        if logged.holders and len(without_entry) == 1:
-            by_logs = without_entry
+        by_logs = set() if was_everywhere else self._left_out_of_copy(key, logged)
         if by_counts and (evidence.sees_every_key or by_logs <= by_counts):
             return by_counts, behind, counts_are_certain
         counts_agree = not behind or (by_logs <= behind and not by_counts)
         if by_logs and counts_agree:
             return by_logs, behind, False
-        return set(), behind | by_logs | logged.failed, False
+        return set(), behind | by_logs | failed, False
+
+    def _left_out_of_copy(self, key: ReportedKey, logged: LoggedKey) -> set[str]:
+        """The one HSM that the client's copy did not reach, if the logs show one.
+
+        That another HSM generated the key shows nothing once AWS has had time to copy it, since AWS logs no copy.
+        """
+        without_entry = {*self._evidence.active} - logged.holders
+        if not logged.holders or len(without_entry) != 1:
+            return set()
+        (hsm_id,) = without_entry
+        if hsm_id in logged.failed or self._evidence.is_young(key):
+            return without_entry
+        if len(logged.holders) == 1 or hsm_id not in self._whole_logs:
+            return set()
+        first_entry = next((entry for entry in self._whole_logs[hsm_id] if entry.sequence == 0), None)
+        if first_entry and logged.created_at and first_entry.at > logged.created_at + SETTLED:
+            return set()  # it joined later, and got its keys from a backup
+        return without_entry
 
     def _holders(self, counts: CountGaps | None) -> set[str]:
         """The fullest HSMs, if they have every missing key: another is behind by all, or they count all listed keys."""
@@ -184,7 +205,7 @@ class KeyLocator:
         missing_handles = {handle_of(key.reference) for key in self._evidence.missing_keys}
         return any(
             entry.at >= since and missing_handles.isdisjoint(entry.handles)
-            for log in self._evidence.logs.values()
+            for log in without_session_keys(self._evidence.logs).values()
             for entry in log
             if entry.handles
         )
@@ -253,8 +274,10 @@ class KeyLocator:
                 sentences.append(f"The copy failed on {', '.join(sorted(logged.failed))}.")
             sentences.append("Copies that AWS makes are not logged.")
             yield Clue("Audit log entries for the key", " ".join(sentences), source)
-        elif not self._evidence.logs:
-            yield Clue("The audit logs were not read", "The key may have been deleted on some HSMs only.", source)
+        elif self._evidence.log_failures or not self._evidence.logs:
+            reasons = (f"{reason}." for reason in dict.fromkeys(self._evidence.log_failures.values()))
+            says = " ".join(("The key may have been deleted on some HSMs only.", *reasons))
+            yield Clue("The audit logs were not read", says, source)
 
 
 def is_newer_than_gap(made_after: datetime | None, gap_since: datetime) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.base.command import Blank, Command
-from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, gaps, missed
+from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, missed
 from hsmctl.cluster.rules.count_gaps import FRESH, odd_ones
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, Trouble
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -44,7 +44,7 @@ def user_findings(evidence: ClusterEvidence) -> Iterator[CoverageFinding]:
     troubled = [user for user in evidence.users or () if user.troubles]
     if not troubled:
         return
-    changes = missed(evidence.logs)
+    changes = missed(evidence.whole_logs)
     for user in troubled:
         yield _finding(user, evidence, [change for change in changes if change.user.lower() == user.name])
 
@@ -132,7 +132,7 @@ def _located(
         return hsms, since, (Clue("The HSMs have different numbers of users", says, "CloudWatch"), *clues)
     if {Trouble.LOCKED, Trouble.LOCKED_SOMEWHERE}.isdisjoint(user.troubles):
         return (), since, clues
-    locks = _locks(user, evidence.logs)
+    locks = _locks(user, evidence.whole_logs)
     if not locks:
         return (), since, clues
     hsms = ()
@@ -173,7 +173,7 @@ def _locks(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[s
                     failures = []
                 elif len(failures) < _ATTEMPTS:
                     failures.append(entry.at)
-        if len(failures) == _ATTEMPTS and not any(gaps(log)):
+        if len(failures) == _ATTEMPTS:
             locks[hsm_id] = failures[-1]
     return locks
 

@@ -132,6 +132,8 @@ class Report:
     """Whose keys were compared and whose were not, for each cluster among the replicas."""
     user_failures: tuple[str, ...] = ()
     """Why crypto users could not list their keys."""
+    log_shortcoming: str = ""
+    """Why the audit logs cannot show whether a missing key is new, to follow "the audit logs"."""
     observation: Observation | None = None
     """What is stored of it; None unless all replicas belong to one cluster."""
 

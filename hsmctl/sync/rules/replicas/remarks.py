@@ -20,6 +20,7 @@ class RemarkKind(StrEnum):
     PAIR = "mismatched pair"
     CAPACITY = "capacity"
     SESSION = "session keys"
+    AUDIT_LOG = "audit log"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,6 +72,9 @@ def _remarks(report: Report) -> Iterator[Remark]:
             says = "the public key with the same id or label does not belong to this private key"
             yield Remark(kind=RemarkKind.PAIR, says=says, keys=mismatched_keys)
     yield from _capacity(inventories)
+    if report.log_shortcoming and report.differences:
+        says = f"a missing key may be new and still being copied: the audit logs {report.log_shortcoming}"
+        yield Remark(kind=RemarkKind.AUDIT_LOG, says=says)
     if report.sessions:
         says = f"{report.sessions:,} session keys are not compared"
         yield Remark(kind=RemarkKind.SESSION, says=says)
