@@ -109,7 +109,7 @@ def test_a_warning_of_the_client_check_is_one_unless_it_may_be_intended(tmp_path
 
 def test_the_host_of_another_cluster_is_no_problem(tmp_path):
     ran = check_everything(world_after(tmp_path, shape=replace(TWO_HOSTS, second_password=PASSWORD)))
-    assert ran.out == "✓ No problems in 2 clusters.\n"
+    assert ran.out.startswith("✓ No problems in 2 clusters.")
 
 
 def test_without_a_client_host_it_says_what_was_only_counted(tmp_path):

@@ -37,8 +37,8 @@ def test_a_healthy_cluster_has_no_problems_in_the_output() -> None:
     ran = status(world())
     assert ran.code == ExitCode.OK
     assert ran.out == (
-        "✓ No problems in 1 cluster. Skipped client hosts, and only counted keys and users (add --all). "
-        "Never read trust anchor and stored certificates (see -o wide).\n"
+        "✓ No problems in 1 cluster. "
+        "Skipped client hosts and some certificates, and only counted keys and users (add --all).\n"
     )
     row = status(world(), "-o", "wide").out.splitlines()[3]
     assert all(part in row for part in ("ACTIVE", "3/3 a:1 b:1 c:1", "✓ 5", "✓ 4 h"))
@@ -71,8 +71,8 @@ def test_monitoring_gets_one_line() -> None:
     ran = status(world(), "-o", "nagios")
     assert (ran.code, ran.out) == (
         0,
-        "LAB STATUS OK - No problems in 1 cluster. Skipped client hosts, and only counted keys and users (add --all)"
-        ". Never read trust anchor and stored certificates (see -o wide)"
+        "LAB STATUS OK - No problems in 1 cluster. "
+        "Skipped client hosts and some certificates, and only counted keys and users (add --all)"
         " | clusters=1 hsms_active=3 hsms=3 critical=0 warning=0 unknown=0\n",
     )
     here = world()

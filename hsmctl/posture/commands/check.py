@@ -27,8 +27,9 @@ from hsmctl.posture.rules.observation import Observation, PostureOutcome
 
 _NAMED = 10
 """Maximum number of observations listed for one rule; `-o wide` lists all."""
-_LONGEST_IN_LIST = 90
-"""The most characters of an observation in the list of rules."""
+_LONGEST_WITH_DETAILS = 70
+_LONGEST_IN_LIST = 100
+"""The most characters of an observation in the list of rules: with its details, and without."""
 _DETAILS = re.compile(r"; |: (?=\w+:)")
 """What begins a remark, or a list of IAM actions."""
 _CHAINED = re.compile(r"(?<= &&) |(?<= \|\|) ")
@@ -119,7 +120,7 @@ def _open_observations(row: PostureRuleRow) -> list[PostureObservationRow]:
 def _in_brief(row: PostureRuleRow) -> str:
     """Say what was seen first, without a long list of details."""
     first, *others = dict.fromkeys(observation.says for observation in _open_observations(row))
-    if len(first) > _LONGEST_IN_LIST:
+    if len(first) > _LONGEST_WITH_DETAILS:
         first = _DETAILS.split(first)[0]
     if len(first) > _LONGEST_IN_LIST or commands_in(first):
         return row.says

@@ -195,21 +195,19 @@ def _not_asked(statuses: Sequence[ClusterStatus], *, host: bool, every_check: bo
     """Say what this run has left out, without a final period; empty if nothing."""
     if not statuses:
         return ""
+    kinds = {kind for status in statuses if status.facts for kind in unread_kinds(status.facts)}
     if every_check:
         sentences = [_unlisted_keys_note(statuses)]
-    elif host:
-        sentences = [
-            *_stopped_host_notes(statuses),
-            "Skipped the set-up of client hosts, and only counted keys (add --all)",
-        ]
-    else:
-        sentences = [
-            *_stopped_host_notes(statuses),
-            "Skipped client hosts, and only counted keys and users (add --all)",
-        ]
-    if kinds := {kind for status in statuses if status.facts for kind in unread_kinds(status.facts)}:
-        sentences.append(f"Never read {kinds_text(kind for kind in CertificateKind if kind in kinds)} (see -o wide)")
-    return ". ".join(filter(None, sentences))
+        if kinds:
+            names = kinds_text(kind for kind in CertificateKind if kind in kinds)
+            sentences.append(f"Never read {names} (see -o wide)")
+        return ". ".join(filter(None, sentences))
+    skipped = "the set-up of client hosts" if host else "client hosts"
+    if kinds:
+        skipped += " and some certificates"
+    only_counted = "keys" if host else "keys and users"
+    last_sentence = f"Skipped {skipped}, and only counted {only_counted} (add --all)"
+    return ". ".join((*_stopped_host_notes(statuses), last_sentence))
 
 
 def _evidence_of(statuses: Sequence[ClusterStatus]) -> Iterator[ClusterEvidence]:

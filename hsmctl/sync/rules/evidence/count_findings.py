@@ -68,6 +68,7 @@ def _undecided(evidence: ClusterEvidence, metric: str, gaps: Mapping[str, Lastin
         headline=f"{finding.headline}; CloudWatch has less than 15 minutes of counts, so a copy may be in progress",
         hsms=tuple(sorted(gaps)),
         effect="It is not known yet whether the difference lasts. Check again in 15 minutes.",
+        caution="",
     )
 
 
@@ -96,6 +97,7 @@ def _passing(evidence: ClusterEvidence, metric: str, history: CountHistory) -> C
         hsms=tuple(sorted(history.latest_gaps)),
         since=last_minute.since if last_minute else None,
         effect="Nothing is wrong unless the difference lasts for 15 minutes.",
+        caution="",
         steps=(),
     )
 
@@ -103,7 +105,9 @@ def _passing(evidence: ClusterEvidence, metric: str, history: CountHistory) -> C
 def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: EvidenceSeverity) -> CoverageFinding:
     listing = evidence.keys if metric == KEY_METRIC else evidence.users
     steps: tuple[NextStep, ...] = ()
+    caution = ""
     if listing is None:
+        caution = "Do not remove an HSM."
         effect = "A key or user is probably not on every HSM; removing an HSM can destroy its last copy."
         if not evidence.needs_no_login:
             check = Command("sync check", cluster=evidence.cluster_id)
@@ -120,5 +124,6 @@ def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: Eviden
         headline=f"The HSMs have different numbers of {COUNTED[metric]}: {says}",
         certainty=Certainty.PROBABLE,
         effect=effect,
+        caution=caution,
         steps=steps,
     )
