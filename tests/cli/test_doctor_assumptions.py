@@ -67,7 +67,9 @@ def test_a_metric_that_no_hsm_reports_fails(world: World, tmp_path: Path) -> Non
 
 def test_an_answer_in_an_unknown_format_fails(world: World, tmp_path: Path) -> None:
     world.consoles.cluster.down["app1"] = UnknownFormat("user list: unreadable answer")
-    assert results(doctor(world, tmp_path))["cli-answers"][0] == "bad"
+    ran = doctor(world, tmp_path)
+    assert ran.code == ExitCode.NO
+    assert results(ran)["cli-interactive"][0] == "bad"
 
 
 def test_a_refused_password_is_not_tried_on_the_library(world: World, tmp_path: Path) -> None:

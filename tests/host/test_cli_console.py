@@ -21,6 +21,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, CliMode
 from hsmctl.host.approval import SigningKey
 from hsmctl.host.io.cli_console import CliConsole, CliConsoles
+from hsmctl.host.io.cli_trial import cli_trial
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.ssh_config import SshAddress
 from hsmctl.host.rules.user import Role
@@ -200,7 +201,7 @@ def test_no_process_list_shows_a_secret(console: CliConsole) -> None:
 def test_a_single_command_has_the_pin_only_in_its_environment(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CLOUDHSM_PIN", "somebody:else")
     password = " a'b\"c\\d $(e) %s ü "
-    with host.consoles().open(host.name, CLUSTER, mode=CliMode.SINGLE) as console:
+    with cli_trial(CliMode.SINGLE), host.consoles().open(host.name, CLUSTER) as console:
         console.users()
         assert json.loads((host.folder / "single").read_text())["pin"] is None
         with console.login(Login("admin", Secret(password)), Role.ADMIN) as session:
@@ -214,7 +215,8 @@ def test_a_single_command_has_the_pin_only_in_its_environment(host: Host, monkey
 def test_a_single_command_names_a_missing_program(host: Host) -> None:
     (host.folder / "cloudhsm-cli").unlink()
     with (
-        host.consoles().open(host.name, CLUSTER, mode=CliMode.SINGLE) as console,
+        cli_trial(CliMode.SINGLE),
+        host.consoles().open(host.name, CLUSTER) as console,
         pytest.raises(Conflict, match="no cloudhsm-cli"),
     ):
         console.users()

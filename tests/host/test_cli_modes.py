@@ -20,6 +20,7 @@ from hsmctl.host.approval import SigningKey
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.cli_console import CliConsoles
 from hsmctl.host.io.cli_single import LAUNCHER
+from hsmctl.host.io.cli_trial import cli_trial
 from hsmctl.host.rules.cli_session_commands import NoSession
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login
@@ -74,12 +75,12 @@ class Host:
         hosts = SimpleNamespace(shared=lambda *_, **__: self)
         return CliConsoles(hosts, [entry], self.gate, self.clock, self.folder)
 
-    def console(self, mode=CliMode.AUTO, **options):
+    def console(self, mode=CliMode.AUTO):
         """Open a console as a new process would."""
-        return self.consoles(mode).open("app1", CLUSTER, **options)
+        return self.consoles(mode).open("app1", CLUSTER)
 
-    def list_users(self, mode=CliMode.AUTO, **options):
-        with self.console(mode, **options) as console:
+    def list_users(self, mode=CliMode.AUTO):
+        with self.console(mode) as console:
             console.users()
             return console.mode
 
@@ -260,7 +261,8 @@ def test_a_forced_mode_shows_what_was_printed(broken):
     exchanges = []
     consoles = broken.consoles(CliMode.SINGLE)
     with (
-        consoles.open("app1", CLUSTER, mode=CliMode.INTERACTIVE, listener=exchanges.append) as console,
+        cli_trial(CliMode.INTERACTIVE, exchanges.append),
+        consoles.open("app1", CLUSTER) as console,
         pytest.raises(HsmctlError),
     ):
         console.users()
@@ -347,7 +349,8 @@ def test_a_printed_password_reaches_neither_error_nor_listener(broken):
     exchanges = []
     broken.failure = lambda words: f'Error: "bad PIN alice:{PASSWORD}"' if words[0] == "key" else None
     with (
-        broken.console(listener=exchanges.append) as console,
+        cli_trial(listener=exchanges.append),
+        broken.console() as console,
         pytest.raises(HsmctlError, match="bad PIN") as caught,
         console.login(ALICE, Role.CRYPTO_USER),
     ):

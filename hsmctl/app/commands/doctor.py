@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
+from itertools import zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -41,7 +42,8 @@ from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.lab import LabRunner
 
 if TYPE_CHECKING:
-    from hsmctl.app.assumptions import Tested
+    from hsmctl.app.assumptions.result import Tested
+    from hsmctl.app.assumptions.run import Assumptions
     from hsmctl.state.io.state_check import StateProblem
 
 _REPORT = FileKind(earlier=rb'\{\s*"hsmctl_doctor":')
@@ -52,8 +54,6 @@ _OUTCOMES = {
     FindingLevel.UNKNOWN: "not tested",
     FindingLevel.OK: "passed",
 }
-_USUAL_SECONDS = 300.0
-_SECONDS_TO_PRINT = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,14 +80,15 @@ class CheckResult:
     "--out",
     type=OutputPath(_REPORT),
     metavar="FILE",
-    help="Write the results without names, ids or secrets, for a bug report.",
+    help="Write a bug report: the results and the shape of each answer, without names, ids or secrets.",
 )
 def noun(session: Session, cluster: str | None, out: Path | None, *, repair: bool, assumptions: bool | None) -> int:
     """Check the installation on this machine, and what hsmctl assumes about AWS.
 
     With a context in AWS it tests the assumptions that `hsmctl help limits` lists: permissions, metrics, logs,
     cloudhsm-cli and the PKCS#11 library. It only reads, uses no key, and logs in only with a stored password.
-    Exit code 1: something is broken, a stored password cannot be read, or an assumption is wrong.
+    Exit code 1: something is broken, a stored password cannot be read, or an assumption is wrong. That includes a
+    command that cloudhsm-cli refuses, and an answer that hsmctl cannot read.
 
     To check the configuration file in detail use `config check`, to test PKCS#11 mechanisms `token doctor`.
     """
@@ -97,7 +98,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     MFA_CODES.raise_if_interrupted()
     wanted = _is_real(session, local) or cluster is not None if assumptions is None else assumptions
     chosen, tested = _test_assumptions(session, cluster) if wanted else (None, {})
-    findings = (*local, *(_row(name, each) for name, each in tested.items()))
+    findings = (*local, *(_row(name, result, out) for name, result in tested.items()))
     if out is not None:
         write_output(out, _REPORT, _report(session, local, chosen, tested))
         session.out.say(f"Wrote {out}: {counted(len(findings), 'result')} without names, ids or secrets")
@@ -114,9 +115,10 @@ def _is_real(session: Session, local: Iterable[CheckResult]) -> bool:
     return bool(context.name) and context.kind is ContextKind.AWS
 
 
-def _test_assumptions(session: Session, name: str | None) -> tuple[Cluster | None, Mapping[str, Tested]]:
-    """Return the cluster that was chosen, and the result for each assumption."""
-    from hsmctl.app.assumptions import Assumptions, Tested
+def _test_assumptions(session: Session, name: str | None) -> tuple[Assumptions | None, Mapping[str, Tested]]:
+    """Return the tests of the cluster that was chosen, and the result for each assumption."""
+    from hsmctl.app.assumptions.result import Tested
+    from hsmctl.app.assumptions.run import Assumptions
 
     try:
         account = session.connection.account
@@ -137,29 +139,44 @@ def _test_assumptions(session: Session, name: str | None) -> tuple[Cluster | Non
         }
     if len(usable) > 1:
         session.out.say(f"Testing {usable[0].cluster_id}, 1 of {len(usable)} clusters (choose another with --cluster)")
-    seconds = float(str(session.typed.get("timeout", _USUAL_SECONDS))) - session.age() - _SECONDS_TO_PRINT
-    return usable[0], Assumptions(session.connection, usable[0], seconds).tested()
+    assumptions = Assumptions(session.connection, usable[0])
+    return assumptions, assumptions.run()
 
 
-def _row(name: str, tested: Tested) -> CheckResult:
+def _row(name: str, tested: Tested, report: Path | None) -> CheckResult:
+    """Return an assumption's result as a row; `report` is the file that this run writes."""
+    from hsmctl.host.io.cli_answers import BUG_REPORT
+
     says = f"{tested.says} ({tested.detail})" if tested.detail else tested.says
-    return CheckResult(level=tested.level, what=f"{_ASSUMPTION}{name}", says=says, next_step=tested.fix or None)
+    fix = tested.fix
+    if report is not None and fix == BUG_REPORT:
+        fix = f"update hsmctl, or send {report} to its maintainers"
+    return CheckResult(level=tested.level, what=f"{_ASSUMPTION}{name}", says=says, next_step=fix or None)
 
 
 def _report(
-    session: Session, local: Iterable[CheckResult], cluster: Cluster | None, tested: Mapping[str, Tested]
+    session: Session, local: Iterable[CheckResult], assumptions: Assumptions | None, tested: Mapping[str, Tested]
 ) -> bytes:
     """Build the file for a bug report. Checks of this machine give only their levels: their texts have paths."""
-    document = {
+    document: dict[str, object] = {
         "hsmctl_doctor": __version__,
         "python": ".".join(map(str, sys.version_info[:3])),
         "system": sys.platform,
         "environment": "lab" if session.names_lab else "aws",
-        "cluster": cluster and {"hsm_type": cluster.hsm_type, "mode": cluster.mode, "hsms": len(cluster.active_hsms)},
-        "checks": [{"what": each.what, "level": each.level} for each in local],
-        "assumptions": [{"name": name, "level": each.level, "says": each.says} for name, each in tested.items()],
+        "cluster": None,
+        "checks": [{"what": check.what, "level": check.level} for check in local],
+        "assumptions": [
+            {"name": name, "level": result.level, "says": result.says, "seconds": round(result.seconds, 1)}
+            for name, result in tested.items()
+        ],
     }
-    return f"{json.dumps(document, indent=2)}\n".encode()
+    if assumptions is not None:
+        from hsmctl.app.assumptions.report import describe_answers
+
+        cluster = assumptions.cluster
+        document["cluster"] = {"hsm_type": cluster.hsm_type, "mode": cluster.mode, "hsms": len(cluster.active_hsms)}
+        document |= describe_answers(assumptions, session.connection.context_of(cluster))
+    return f"{json.dumps(document, indent=2, ensure_ascii=False)}\n".encode()
 
 
 def _looked_at(session: Session) -> Iterator[CheckResult]:
@@ -353,33 +370,62 @@ def _lab(session: Session) -> CheckResult:
 
 
 def _lines(findings: tuple[CheckResult, ...], page: Page) -> Iterator[str]:
-    columns: tuple[Column[CheckResult], ...] = (
-        Column(title="", cell=lambda row: row.level.mark.glyph),
-        Column(title="", cell=lambda row: row.level),
-        Column(title="CHECK", cell=lambda row: row.what),
-        Column(title="RESULT", cell=lambda row: row.says),
-    )
-    assumed = [each for each in findings if each.what.startswith(_ASSUMPTION)]
-    results = [result for result in findings if result not in assumed]
-    lines = table(columns, results, wide=page.wide, width=page.width)
-    yield from with_next_steps(lines, [result.next_step for result in results])
+    assumed = [finding for finding in findings if finding.what.startswith(_ASSUMPTION)]
+    yield from _machine_lines([finding for finding in findings if finding not in assumed], page)
     if assumed:
         yield from _assumption_lines(assumed, page)
 
 
+def _machine_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
+    """Yield the checks of this machine; by default, those that have passed and lead nowhere share one line."""
+    if page.wide:
+        lines = table(_COLUMNS, results, wide=True, width=page.width)
+        yield from with_next_steps(lines, [result.next_step for result in results])
+        return
+    passed = [result for result in results if result.level is FindingLevel.OK]
+    folded = [result for result in passed if result.what == "lab" or not result.next_step]
+    others = [result for result in results if result not in folded]
+    yield from _result_lines(others, page)
+    if folded:
+        checks = counted(len(folded), "other check" if others else "check")
+        yield f"{FindingLevel.OK.mark.glyph} {checks} of this machine passed (-o wide lists them)"
+
+
 def _assumption_lines(assumed: Sequence[CheckResult], page: Page) -> Iterator[str]:
-    levels = Counter(each.level for each in assumed)
+    levels = Counter(result.level for result in assumed)
     counts = ", ".join(f"{levels[level]} {word}" for level, word in _OUTCOMES.items() if levels[level])
     yield from ("", f"Assumptions about CloudHSM: {counts}")
-    indent = max(len(each.what) for each in assumed) - len(_ASSUMPTION) + 4
-    for each in assumed:
-        name = f"{each.level.mark.glyph} {each.what.removeprefix(_ASSUMPTION)}"
-        yield from wrapped(name, each.says.split(), page.width, indent)
-        if each.next_step:
-            yield from advice_lines(" " * indent + "next: ", each.next_step)
-    yield "Assumptions that only a change can test were skipped; see hsmctl help limits"
+    if page.wide:
+        yield from _result_lines(assumed, page)
+        yield "Assumptions that only a change can test were skipped; see hsmctl help limits"
+        return
+    untested = [result for result in assumed if result.level is FindingLevel.UNKNOWN]
+    first_by_step = {result.next_step: result for result in reversed(untested) if result.next_step}
+    shown = [result for result in assumed if result.level is FindingLevel.BAD]
+    shown += [result for result in assumed if result.level is FindingLevel.WARN]
+    shown += [result for result in untested if result in first_by_step.values()]
+    yield from _result_lines(shown, page)
+    if names := [result.what.removeprefix(_ASSUMPTION) for result in untested if result not in shown]:
+        words = f"Not tested: {', '.join(names)} (-o wide says why)".split()
+        yield from wrapped(FindingLevel.UNKNOWN.mark.glyph, words, page.width, 2)
 
 
+def _result_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
+    """Yield each result. Neighbors with the same next step share it."""
+    names = [result.what.removeprefix(_ASSUMPTION) for result in results]
+    indent = max(map(len, names), default=0) + 4
+    for name, result, following in zip_longest(names, results, results[1:]):
+        yield from wrapped(f"{result.level.mark.glyph} {name}", result.says.split(), page.width, indent)
+        if result.next_step and (following is None or following.next_step != result.next_step):
+            yield from advice_lines(" " * indent + "next: ", result.next_step)
+
+
+_COLUMNS: tuple[Column[CheckResult], ...] = (
+    Column(title="", cell=lambda row: row.level.mark.glyph),
+    Column(title="", cell=lambda row: row.level),
+    Column(title="CHECK", cell=lambda row: row.what),
+    Column(title="RESULT", cell=lambda row: row.says),
+)
 VIEW: View[tuple[CheckResult, ...]] = View(
     schema="doctor.check@1",
     document=tuple[CheckResult, ...],

@@ -18,6 +18,9 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Flags, Settings
 from hsmctl.base.settings.hints import config_set
 from hsmctl.connection import Connection
+from hsmctl.host.io.cli_answers import bug_report_advice
+from hsmctl.host.io.cli_transcript import CliTranscript
+from hsmctl.host.io.cli_trial import cli_trial
 from hsmctl.sync.checks import KnownTarget, SyncChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -96,7 +99,10 @@ class Setup:
         draft = Draft(connection, self._environ)
         checks = []
         if not conversation.omissions and (clusters := self._usable_clusters(connection)):
-            checks = self._set_up(draft, clusters)
+            transcript = CliTranscript()
+            with cli_trial(listener=transcript):
+                checks = self._set_up(draft, clusters)
+            self._offer_report(transcript, checks)
         return SetupResult(
             path=str(draft.path),
             context=draft.name,
@@ -105,6 +111,14 @@ class Setup:
             omissions=tuple(conversation.omissions),
             has_failed=conversation.has_failed,
         )
+
+    def _offer_report(self, transcript: CliTranscript, checks: Sequence[FirstCheck]) -> None:
+        """Lead to `doctor` if keys stay unchecked, and cloudhsm-cli has not answered as hsmctl assumes."""
+        surprises = transcript.surprises()
+        unfinished = [check for check in checks if not check.all_keys or check.next_step]
+        if surprises and unfinished:
+            says = f"cloudhsm-cli does not answer as hsmctl expects: {surprises[0]}"
+            self._conversation.omit(says, bug_report_advice(unfinished[0].cluster_id))
 
     def _usable_clusters(self, connection: Connection) -> list[Cluster]:
         connection.account.keep_answers()

@@ -30,6 +30,8 @@ class AuditLogEntries:
     entries: Sequence[AuditEntry]
     unreadable: int = 0
     """Number of events that are not audit entries."""
+    unreadable_texts: Sequence[str] = ()
+    """The first few of those events."""
     cut_at: datetime | None = None
     """The time up to which there may be more; None if these are all."""
 
@@ -101,9 +103,17 @@ class AwsAuditLog(Service):
                 cut_at = end
             else:
                 events += reversed(older)
-        entries = list(filter(None, (_entry(event["message"]) for event in reversed(events))))
+        entries = []
+        unreadable = []
+        for event in reversed(events):
+            if parsed := _entry(event["message"]):
+                entries.append(parsed)
+            else:
+                unreadable.append(event["message"])
         entries.sort(key=lambda logged: (logged.at, logged.sequence))
-        return AuditLogEntries(entries=entries, unreadable=len(events) - len(entries), cut_at=cut_at)
+        return AuditLogEntries(
+            entries=entries, unreadable=len(unreadable), unreadable_texts=unreadable[:5], cut_at=cut_at
+        )
 
     def oldest_entry(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime) -> AuditEntry | None:
         """Return the first entry of a period, if it can be parsed; raises as `entries` does."""

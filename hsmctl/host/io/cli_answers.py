@@ -22,6 +22,7 @@ from typing import Any
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import DeviceError, HsmctlError, Unreachable
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings.entries import CliMode
 from hsmctl.host.rules.cli_messages import as_error
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, approvals
@@ -45,10 +46,19 @@ _MOST_BROKEN = 100
 _DECODER = json.JSONDecoder()
 
 
+def bug_report_advice(cluster_id: str) -> str:
+    """Return the next step if a cluster does not behave as hsmctl assumes."""
+    report = Command("doctor", cluster=cluster_id, options={"--out": "report.json"})
+    return "update hsmctl, or write a bug report: " + report
+
+
+BUG_REPORT = bug_report_advice(SAME_CLUSTER)
+
+
 class UnknownFormat(Unreachable):
     """cloudhsm-cli gave an answer that hsmctl cannot parse."""
 
-    def __init__(self, what: str, why: str = "", hint: str = "update hsmctl") -> None:
+    def __init__(self, what: str, why: str = "", hint: str = BUG_REPORT) -> None:
         super().__init__(what, why, hint)
 
 
@@ -73,6 +83,7 @@ class CliExchange:
     printed: str
     """With control sequences and the names of users and keys, but without passwords."""
     seconds: float
+    mode: CliMode
 
 
 CliListener = Callable[[CliExchange], None]
@@ -101,9 +112,7 @@ def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
         Unreachable: the output contains no readable answer.
         HsmctlError: the command failed; the type depends on its message.
     """
-    envelope = next(envelopes(stdout), None) or next(envelopes(stderr), None)
-    if envelope is None:  # a log line may have been printed into the middle of the answer
-        envelope = next(envelopes(re.sub(_MESSAGE, "", cleaned(stdout))), None)
+    envelope = find_envelope(stdout) or find_envelope(stderr)
     if envelope is None:
         raise _without_envelope(what, stdout, stderr)
     code = envelope["error_code"]
@@ -113,6 +122,16 @@ def answer(what: str, stdout: str, stderr: str = "") -> CliAnswer:
     if code != 0:
         raise as_error(what, _failure_message(data) or f"error_code {code}")
     return CliAnswer(data)
+
+
+def find_envelope(text: str) -> dict[str, Any] | None:
+    """Return the first JSON object with an error_code, even if a log line was printed into the middle of it."""
+    return next(envelopes(text), None) or next(envelopes(re.sub(_MESSAGE, "", cleaned(text))), None)
+
+
+def control_sequences(text: str) -> list[str]:
+    """Return the terminal control sequences in a text."""
+    return _ESCAPE.findall(text)
 
 
 def envelopes(text: str) -> Iterator[dict[str, Any]]:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -20,7 +20,17 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, MfaRequired, PinRefused, Unreachable, UsageError
+from hsmctl.base.errors import (
+    Conflict,
+    Denied,
+    HsmctlError,
+    Interrupted,
+    MfaRequired,
+    PinRefused,
+    TimedOut,
+    Unreachable,
+    UsageError,
+)
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.entries import ClientEntry, CliMode
 from hsmctl.base.time_limit import LONG_SILENCE_SECONDS, patience
@@ -32,9 +42,16 @@ from hsmctl.host.io.cli_modes import ModeChoice
 from hsmctl.host.io.cli_prompt import PASSWORD
 from hsmctl.host.io.cli_session import CliSession
 from hsmctl.host.io.cli_single import LAUNCHER
+from hsmctl.host.io.cli_trial import current_trial
 from hsmctl.host.io.cli_version import parse_version, read_version
 from hsmctl.host.io.context_clients import ConnectedClient, ContextClients, TerminalHost
-from hsmctl.host.io.host_files import HostFiles, check_no_sdk3, parse_configuration, without_availability_check
+from hsmctl.host.io.host_files import (
+    HostFiles,
+    check_no_sdk3,
+    parse_configuration,
+    without_availability_check,
+    without_ca_file,
+)
 from hsmctl.host.io.trusted_ca import read_trusted_ca
 from hsmctl.host.rules.cli_session_commands import login_line
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientConfiguration, ConfiguredCluster
@@ -76,20 +93,10 @@ class CliConsoles:
         return self._clients.names()
 
     @contextmanager
-    def open(
-        self,
-        host: str,
-        cluster_id: str,
-        config: str = "",
-        *,
-        mode: CliMode = CliMode.AUTO,
-        listener: CliListener = read.ignore_exchange,
-    ) -> Iterator[CliConsole]:
+    def open(self, host: str, cluster_id: str, config: str = "") -> Iterator[CliConsole]:
         """Open cloudhsm-cli on a host, for one cluster; `config` is a file there that replaces its configuration.
 
         It does not check which cluster the host serves: everything else opens a console with `ConsoleChooser`.
-        Another `mode` than AUTO is used whatever is set or known for the host, and nothing is remembered of it.
-        `listener` gets everything that the program prints, without passwords.
 
         Raises:
             Conflict: no such host, or no cloudhsm-cli on it.
@@ -97,8 +104,9 @@ class CliConsoles:
             Unreachable: it did not answer.
         """
         with self._clients.connected(host) as client, ExitStack() as stack:
-            choice = self._choices[host] if mode is CliMode.AUTO else ModeChoice(mode, self._clock)
-            yield CliConsole(client, cluster_id, _Means(self._gate, self._clock, choice, listener), stack, config)
+            trial = current_trial()
+            choice = self._choices[host] if trial.mode is None else ModeChoice(trial.mode, self._clock)
+            yield CliConsole(client, cluster_id, _Means(self._gate, self._clock, choice, trial.listener), stack, config)
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,17 +264,21 @@ class CliConsole:
             channel.ask("cluster activate", {PASSWORD: password})
 
     @contextmanager
-    def login(self, login: Login, role: Role, factor: SigningKey | None = None) -> Iterator[CliSession]:
+    def login(
+        self, login: Login, role: Role, factor: SigningKey | None = None, *, checks_user: bool = True
+    ) -> Iterator[CliSession]:
         """Log in. The session and its tokens end with the context.
 
-        `factor` is the MFA key. A user with MFA cannot log in without it.
+        `factor` is the MFA key. A user with MFA cannot log in without it. Only `doctor` turns `checks_user` off,
+        if it has found that `user list` cannot be read.
 
         Raises:
             Denied: the password was not sent: the user is locked or differs between HSMs, or it was refused before.
             PinRefused: the cluster refused the password.
             NoSession: MFA needs the interactive mode, and the host has none.
         """
-        self._check_user(login, role, factor)
+        if checks_user:
+            self._check_user(login, role, factor)
         entry = self._configuration.of(self._cluster_id)
         checks_availability = role is Role.CRYPTO_USER and entry is not None and entry.availability_check
         with closing(self._take_reader()) as channel:
@@ -295,8 +307,32 @@ class CliConsole:
     @contextmanager
     def without_availability_check(self) -> Iterator[CliConsole]:
         """Open a console that lists keys which one HSM holds alone, on a temporary copy of the configuration."""
+        with self._with_configuration(without_availability_check) as console:
+            yield console
+
+    def reads_named_configuration(self) -> bool:
+        """Return whether the program follows CLOUDHSM_CONFIG_FILENAME: it then fails on a copy without a CA file.
+
+        Call it only after a command has worked with the real file.
+        """
+        with self._with_configuration(without_ca_file) as console:
+            try:
+                console.ask("cluster hsm-info")
+            except (Interrupted, TimedOut):
+                raise
+            except HsmctlError:
+                return True
+        return False
+
+    def configuration_text(self) -> str:
+        """Read the configuration file of cloudhsm-cli."""
+        return self._files.read(self._config)
+
+    @contextmanager
+    def _with_configuration(self, change: Callable[[str, str], str]) -> Iterator[CliConsole]:
+        """Open a console on a temporary copy of the configuration; `change` gets the path and text of the file."""
         with closing(HostFiles(self._client_host, self._clock)) as files, ExitStack() as stack:
-            text = without_availability_check(self._config, files.read(self._config))
+            text = change(self._config, files.read(self._config))
             console = CliConsole(self._client, self._cluster_id, self._means, stack, files.put(text))
             console._has_own_file = self._has_own_file  # the copy selects its cluster as the original does
             yield console

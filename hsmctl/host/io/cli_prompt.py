@@ -13,6 +13,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings.entries import CliMode
 from hsmctl.base.settings.hints import FILE, NAME, set_client
 from hsmctl.base.text_format import printable
 from hsmctl.host.io.cli_answers import (
@@ -134,7 +135,7 @@ class CliDialog:
             return self._read_into(printed, what, deadline)
         finally:
             text = without_password(printed.decode("utf-8", "replace"), *passwords)
-            self._listener(CliExchange(what, text, self._clock.monotonic() - began))
+            self._listener(CliExchange(what, text, self._clock.monotonic() - began, CliMode.INTERACTIVE))
 
     def _read_into(self, printed: bytearray, what: str, deadline: float) -> str:
         while part := self._terminal.receive(deadline):

@@ -13,6 +13,7 @@ from contextlib import suppress
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
+from hsmctl.base.settings.entries import CliMode
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.cli_answers import CliAnswer, CliExchange, CliListener, answer, command_name, without_password
 from hsmctl.host.io.cli_prompt import check_program_ran
@@ -31,7 +32,7 @@ LAUNCHER = ("sh", "-c", _SCRIPT, "sh")
 _LOGIN_TEST = "key list --filter attr.label=hsmctl-login-test"
 """Admins and crypto users may run it, and it is meant to match no key."""
 _NO_MATCH = "Key selection criteria matched"
-_REFUSED_LOGIN = re.compile(
+REFUSED_LOGIN = re.compile(
     r"login failed|failed to log ?in|you must be logged in|authentication (?:failed|credentials)"
     r"|(?:incorrect|invalid|wrong) (?:credentials|password)",
     re.IGNORECASE,
@@ -144,14 +145,14 @@ class SingleCommands:
         passwords = [login.password for login, _ in logins.values()]
         shown_stdout = without_password(stdout, *passwords)
         shown_stderr = without_password(stderr, *passwords)
-        self._listener(CliExchange(what, shown_stdout + shown_stderr, self._clock.monotonic() - began))
+        self._listener(CliExchange(what, shown_stdout + shown_stderr, self._clock.monotonic() - began, CliMode.SINGLE))
         with suppress(HsmctlError):  # a label may contain the password, so only an error is read without it
             return answer(what, stdout, stderr)
         check_program_ran(shown_stdout + shown_stderr, self._client)
         try:
             return answer(what, shown_stdout, shown_stderr)
         except HsmctlError as error:
-            if logins and _REFUSED_LOGIN.search(error.why):
+            if logins and REFUSED_LOGIN.search(error.why):
                 raise _RefusedLogin(what, error.why, error.hint) from error
             raise
 

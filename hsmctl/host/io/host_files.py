@@ -137,6 +137,15 @@ def without_availability_check(path: str, text: str) -> str:
     return json.dumps(document)
 
 
+def without_ca_file(path: str, text: str) -> str:
+    """Return the text of a configuration whose CA file does not exist; raises as `parse_configuration` does."""
+    parse_configuration(path, text)
+    document = json_document(text)
+    for entry in document["clusters"]:
+        entry["cluster"]["hsm_ca_file"] = "/nonexistent/customerCA.crt"
+    return json.dumps(document)
+
+
 def _cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
     servers = [server for server in raw.get("servers", []) if server.get("enable", True)]
     options = raw.get("options", {})

@@ -40,6 +40,10 @@ class NotInitialized(DeviceError):
     """A cluster's library failed before the login, as it does when it reaches no HSM. Another host's may work."""
 
 
+class UnknownSlot(Unreachable):
+    """The library has not followed the configuration with only one cluster."""
+
+
 class SlotInfo(NamedTuple):
     """A slot with an initialized token."""
 
@@ -55,13 +59,13 @@ def only_slot(replica: Replica, slots: Sequence[SlotInfo]) -> SlotInfo:
     """Return the slot that the library has with the private configuration.
 
     Raises:
-        Unreachable: it has none or several, so it has not followed that configuration.
+        UnknownSlot: it has none or several, so it has not followed that configuration.
     """
     if len(slots) == 1:
         return slots[0]
     why = f"configured for this cluster alone, the library should have one slot, but it has: {_slots_text(slots)}"
     fix = "use a client host whose library has only this cluster, or run there: configure-pkcs11 remove-cluster"
-    raise Unreachable(f"cannot tell which slot is that of {replica.known_cluster_id}", why, fix)
+    raise UnknownSlot(f"cannot tell which slot is that of {replica.known_cluster_id}", why, fix)
 
 
 def check_named_slot(replica: Replica, slot_id: int, own: SlotInfo, slots: Sequence[SlotInfo]) -> None:

@@ -339,6 +339,9 @@ class MemoryConsole:
         )
         return ClientConfiguration(clusters=(entry,))
 
+    def configuration_text(self) -> str:
+        return '{"clusters": []}'
+
     def trusted_ca(self) -> str:
         return self._cluster.trusted_cas.get(self.host, "")
 

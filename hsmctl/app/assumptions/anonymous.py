@@ -1,0 +1,66 @@
+"""Takes names, ids and addresses out of what a cluster has printed, so that a report can leave the company.
+
+A text keeps only options, small numbers, and words that the prose of hsmctl's manual has too.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from hsmctl.base.manual_pages import MANUAL
+
+HIDDEN = "…"
+_USAGE_WORDS = (
+    "usage unexpected unrecognized subcommand argument arguments invalid value found tip similar provided required "
+    "information options possible values range digit cursor position within normal duration panicked unwrap err"
+)
+"""Words of the messages that Rust's libraries for options and line editing print."""
+_CODE = re.compile(r"```.*?```|`[^`\n]*`", re.DOTALL)
+"""The examples of the manual, whose names a real cluster may have too."""
+_WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
+_TOKEN = re.compile(r"""[^\s"'`()\[\]{},;]+""")
+_HARMLESS = re.compile(r"--?[a-z][a-z-]{0,30}|<[A-Z_-]{1,30}>|\d{1,5}(?:\.\.=?\d{1,5})?|[>*]+|")
+_PLAIN = re.compile(r"[A-Za-z][A-Za-z_-]{0,50}")
+_MEMBER = re.compile(r"[A-Za-z][A-Za-z_ /()-]{0,50}\d{0,3}")
+_ID = re.compile(r"\b(?:hsm|cluster|backup)-[a-z2-7]{11}\b")
+_LONGEST_TEXT = 400
+
+
+class Anonymizer:
+    """Rewrites texts and the names of members."""
+
+    def __init__(self, private_names: Iterable[str]) -> None:
+        """`private_names` are hidden even if they are ordinary words: users, labels, hosts and clusters."""
+        prose = " ".join(_CODE.sub(" ", page.read_text()) for page in MANUAL.glob("*.md"))
+        self._words = {word.lower() for word in _WORD.findall(f"{prose} {_USAGE_WORDS}")}
+        self._private_names = {name.lower() for name in private_names if name}
+
+    def text(self, text: str) -> str:
+        """Return the beginning of a message, on one line, with `HIDDEN` for each word that may be a name."""
+        line = " ".join(text.split())[: 2 * _LONGEST_TEXT]
+        lower_line = line.lower()
+        for name in sorted((name for name in self._private_names if name in lower_line), key=len, reverse=True):
+            line = re.sub(rf"(?<![\w-]){re.escape(name)}(?![\w-])", HIDDEN, line, flags=re.IGNORECASE)
+        return _TOKEN.sub(self._token, line)[:_LONGEST_TEXT]
+
+    def member(self, name: str, *, may_be_name: bool = False) -> str:
+        """Return the name of a JSON member or a log field, unless it may be that of a user or key.
+
+        A new member can have any name. If it `may_be_name`, as in an object that holds only objects, it must
+        consist of ordinary words.
+        """
+        if not _MEMBER.fullmatch(name) or name.lower() in self._private_names or _ID.search(name):
+            return HIDDEN
+        if may_be_name and not self._is_ordinary(name):
+            return HIDDEN
+        return name
+
+    def _token(self, match: re.Match[str]) -> str:
+        word = match[0].rstrip(".:!?")
+        if _HARMLESS.fullmatch(word) or self._is_ordinary(word):
+            return match[0]
+        return HIDDEN + match[0].removeprefix(word)
+
+    def _is_ordinary(self, name: str) -> bool:
+        return bool(_PLAIN.fullmatch(name)) and all(word.lower() in self._words for word in _WORD.findall(name))

@@ -1,0 +1,340 @@
+"""Tests the assumptions about cloudhsm-cli, in both of its modes, and keeps what it has printed for the report."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+
+from hsmctl.app.assumptions.result import Tested, holds, not_tested, wrong
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.documents import json_document
+from hsmctl.base.errors import HsmctlError, Interrupted, PinRefused
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.settings.entries import CliMode
+from hsmctl.base.settings.hints import ADD_CLIENT
+from hsmctl.base.text_format import counted, some
+from hsmctl.base.time_limit import end_of_limit
+from hsmctl.connection import Connection, is_stored
+from hsmctl.host.io.cli_answers import BUG_REPORT, CliExchange, UnknownFormat
+from hsmctl.host.io.cli_console import CliConsole
+from hsmctl.host.io.cli_transcript import CliTranscript
+from hsmctl.host.io.cli_trial import cli_trial
+from hsmctl.host.rules.answer_shapes import Shape
+from hsmctl.host.rules.client_check import Component, judge_release
+from hsmctl.host.rules.reported import connected_hsms
+from hsmctl.host.rules.user import ADMIN_NAME, KMS_USER, Role
+from hsmctl.integration.rules.oracle import MASTER_KEY
+from hsmctl.key.admins import Admins
+from hsmctl.password.places import PasswordPlaces
+from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.token.rules.key import ObjectClass
+
+_USER_LIST = "user list"
+_KEY_LIST = "key list"
+_WITHOUT_LOGIN = (
+    "cluster hsm-info",
+    _USER_LIST,
+    "quorum token-sign list-quorum-values",
+    "quorum token-sign list",
+    "cluster mtls list-trust-anchors",
+)
+_TOKEN_PAUSE_SECONDS = 2.0
+_CLIENT_CHECK = Command("client check", cluster=SAME_CLUSTER)
+_NO_CLI = not_tested("cloudhsm-cli did not answer; see cli-interactive")
+_NO_KEYS = not_tested("no keys were listed; see cli-keys")
+
+
+class CliAssumptions:
+    """The tests of cloudhsm-cli on one client host. They run in turn, because later ones use what was read before."""
+
+    def __init__(self, connection: Connection, cluster: Cluster) -> None:
+        self._connection = connection
+        self._cluster = cluster
+        self._cluster_id = cluster.cluster_id
+        self._host = ""
+        self._setting = CliMode.AUTO
+        """The host's `cli_mode`."""
+        self._mode: CliMode | None = None
+        """The mode that hsmctl would use on the host; None until cloudhsm-cli has answered."""
+        self.transcripts = {CliMode.INTERACTIVE: CliTranscript(), CliMode.SINGLE: CliTranscript()}
+        self.configuration = Shape()
+        """That of the configuration file of cloudhsm-cli."""
+        self.components: Sequence[Component] = ()
+        """The installed parts of the Client SDK."""
+        self.listing: ClusterKeyListing | None = None
+        """Set if keys were listed, and no page was missed."""
+        self.has_login_failed = False
+        """Whether the password of the context's user may have been refused."""
+
+    def tests(self) -> Mapping[str, Callable[[], Tested]]:
+        """Return each test by the name of its assumption."""
+        tests = {
+            "cli-interactive": self._interactive_mode,
+            "cli-version": self._version,
+            "cli-answers": self._answers,
+            "cli-keys": self._keys,
+            "admin-keys": self._admin_keys,
+            "each-hsm": self._each_hsm,
+            "cli-config": self._named_configuration,
+            "retry-mode": self._retry_mode,
+            "quorum-tokens": self._quorum_tokens,
+            "oracle-label": self._oracle_label,
+            "cli-single": self._single_commands,
+        }
+        if not self._connection.host_names(self._cluster):
+            return dict.fromkeys(tests, partial(not_tested, "the context has no client host", ADD_CLIENT))
+        return tests
+
+    @contextmanager
+    def _console(self, mode: CliMode) -> Iterator[CliConsole]:
+        """Open a console in one mode. It and those that services open meanwhile are written to that transcript."""
+        with (
+            cli_trial(mode, self.transcripts[mode]),
+            self._connection.console.open(self._cluster_id, self._host) as console,
+        ):
+            yield console
+
+    def _interactive_mode(self) -> Tested:
+        """Choose the host, and let hsmctl find out its mode as on the first day."""
+        host = self._connection.console.serving_host(self._cluster_id)
+        settings = {entry.name: entry.cli_mode for entry in self._connection.context.clients}
+        self._setting = settings.get(host, CliMode.AUTO)
+        self._host = host
+
+        def listen(exchange: CliExchange) -> None:
+            self.transcripts[exchange.mode](exchange)
+
+        with cli_trial(CliMode.AUTO, listen), self._connection.console.open(self._cluster_id, host) as console:
+            try:
+                console.hsms()
+            except HsmctlError as error:
+                if not self.transcripts[CliMode.SINGLE].surprises() and console.mode is CliMode.AUTO:
+                    raise
+                if console.mode is CliMode.AUTO:  # other commands may still answer
+                    self._mode = CliMode.SINGLE
+                    return wrong("cluster hsm-info gives no readable answer in either mode", str(error))
+            working_mode = console.mode
+        self._mode = CliMode.SINGLE if self._setting is CliMode.SINGLE else working_mode
+        if working_mode is CliMode.INTERACTIVE:
+            return holds("the interactive mode comes up")
+        says = "the interactive mode does not come up, so approvals, MFA and new passwords must be typed by hand"
+        if self._setting is CliMode.SINGLE:
+            return Tested(FindingLevel.WARN, says, BUG_REPORT)
+        return wrong(says)
+
+    def _single_commands(self) -> Tested:
+        """Test the mode that scripts use. A password is sent only if it has just worked, and `cli_mode` allows it."""
+        if self._mode is None:
+            return _NO_CLI
+        transcript = self.transcripts[CliMode.SINGLE]
+        users = self.listing.listed_by if self.listing else ()
+        has_logged_in = bool(users) and self._mode is CliMode.SINGLE
+        try:
+            with self._console(CliMode.SINGLE) as console:
+                with suppress(UnknownFormat):  # the transcript has it
+                    console.hsms()
+                if users and not has_logged_in and self._setting is CliMode.AUTO:
+                    with console.login(self._connection.user_login(self._cluster_id, users[0]), Role.CRYPTO_USER):
+                        has_logged_in = True
+        except PinRefused as error:
+            fix = BUG_REPORT + "; then allow the password again: " + Command("login reset", cluster=None)
+            says = "a single command was refused a password that the interactive mode accepts"
+            return Tested(FindingLevel.BAD, says, fix, str(error))
+        except HsmctlError as error:
+            if not any(record.is_refused for record in transcript.records.values()):
+                raise
+            return wrong("a single command was refused", str(error))
+        if any(record.is_refused for record in transcript.records.values()):
+            return wrong("a single command did not answer with the documented JSON")
+        if has_logged_in:
+            return holds("single commands answer, and take the PIN from their environment")
+        return holds("single commands answer; none was tried with a login")
+
+    def _version(self) -> Tested:
+        if not self._host:
+            return _NO_CLI
+        self.components = self._connection.clients.look(self._host).components
+        versions = " ".join(component.version for component in self.components if component.name == "cli")
+        version = re.search(r"\d{1,2}\.\d{1,3}\.\d{1,3}", versions)
+        if version is None:
+            return not_tested("the version of cloudhsm-cli could not be read", _CLIENT_CHECK)
+        level, says = judge_release(version[0], "hsm2m.medium" if "hsm2" in self._cluster.hsm_type else "")
+        return Tested(level, f"cloudhsm-cli {says}", "" if level is FindingLevel.OK else "update the Client SDK")
+
+    def _answers(self) -> Tested:
+        """Run every command that needs no login, also after one has failed, so that one report shows them all."""
+        if self._mode is None:
+            return _NO_CLI
+        serials: set[str] = set()
+        errors = []
+        with self._console(self._mode) as console:
+            reads: list[Callable[[], object]] = [
+                lambda: serials.update(hsm.serial for hsm in console.hsms()),
+                console.users,
+                console.quorum,
+            ]
+            if self._cluster.hsm_type.startswith("hsm2"):
+                reads.append(console.anchors)
+            for read in reads:
+                try:
+                    read()
+                except Interrupted:
+                    raise
+                except HsmctlError as error:
+                    errors.append(error)
+        if surprises := self.transcripts[self._mode].surprises(_WITHOUT_LOGIN):
+            return wrong("; ".join(surprises))
+        if errors:
+            raise errors[0]
+        active_hsms = len(self._cluster.active_hsms)
+        if len(serials) != active_hsms:
+            says = f"the answers are readable, but cluster hsm-info lists {connected_hsms(len(serials), active_hsms)}"
+            return Tested(FindingLevel.WARN, says, _CLIENT_CHECK)
+        return holds("the lists of HSMs, users and policies are readable and complete")
+
+    def _keys(self) -> Tested:
+        if self._mode is None:
+            return _NO_CLI
+        transcript = self.transcripts[self._mode]
+        self.has_login_failed = True
+        if transcript.surprises([_USER_LIST]):
+            return self._keys_without_user_list(self._mode)
+        with cli_trial(self._mode, transcript):
+            listing = self._connection.use(KeyListings).list(self._cluster, self._host)
+        self.has_login_failed = self._connection.context_of(self._cluster).user.lower() in listing.errors
+        if surprises := transcript.surprises([_KEY_LIST]):
+            return wrong("; ".join(surprises))
+        if not listing.listed_by:
+            return self._explain_empty(listing)
+        keys = listing.keys
+        if not keys:
+            return not_tested("no keys are visible to the crypto users")
+        if listing.missed_keys:
+            says = f"key list returned {len(keys):,} of {len(keys) + listing.missed_keys:,} keys"
+            return Tested(FindingLevel.WARN, says, "try again; if no keys are being created or deleted: " + BUG_REPORT)
+        self.listing = listing
+        scope = listing.scope
+        says = f"key list reports the coverage of {counted(len(keys), 'key')}"
+        if not scope.complete:
+            says += f"; the keys of {counted(len(scope.unlisted_users), 'crypto user')} were not listed"
+        return Tested(FindingLevel.OK, says, scope.fix, detail=scope.line)
+
+    def _explain_empty(self, listing: ClusterKeyListing) -> Tested:
+        """Return why no user has listed keys, or raise the error of the first who tried."""
+        for error in listing.errors.values():
+            raise error
+        if listing.needs_no_login:
+            return not_tested("the keys of every crypto user are only counted")
+        fix = self._connection.use(PasswordPlaces).missing_login_hint(self._cluster_id)
+        untested = not_tested("the context has no crypto user with a stored password", fix)
+        return replace(untested, detail=f"the cluster has {some(listing.scope.unlisted_users) or 'none'}")
+
+    def _keys_without_user_list(self, mode: CliMode) -> Tested:
+        """List the keys of the context's own user, although `user list` cannot show whether that user is locked."""
+        user = self._connection.context_of(self._cluster).user
+        if user.lower() == KMS_USER or not is_stored(self._connection.checking_source(self._cluster_id, user)):
+            return not_tested("the users are unknown, and the context's crypto user has no stored password")
+        login = self._connection.user_login(self._cluster_id, user)
+        with (
+            self._console(mode) as console,
+            console.login(login, Role.CRYPTO_USER, checks_user=False) as session,
+            suppress(HsmctlError),
+        ):
+            session.keys()
+            self.has_login_failed = False
+        transcript = self.transcripts[mode]
+        if surprises := transcript.surprises([_KEY_LIST]):
+            return wrong("; ".join(surprises))
+        if not transcript.has_answered(_KEY_LIST):
+            return not_tested("key list did not answer")
+        return holds("key list is readable; only one crypto user was tried")
+
+    def _admin_keys(self) -> Tested:
+        """Test whether an admin's `key list` has every user's keys. AWS does not say; nothing depends on it."""
+        listing = self.listing
+        if self._mode is None or listing is None or all(key.object_class == ObjectClass.PUBLIC for key in listing.keys):
+            return not_tested("no private or secret keys were listed; see cli-keys")
+        if not is_stored(self._connection.context_of(self._cluster).password_source(ADMIN_NAME)):
+            return not_tested("the password of the admin is not stored")
+        admins = self._connection.use(Admins)
+        access = admins.default_access(self._cluster_id, self._host)
+        with cli_trial(self._mode, self.transcripts[self._mode]), admins.logged_in(access) as (_, session):
+            keys, _ = session.keys(verbose=False)
+        expected = listing.scope.listed_keys if listing.scope.complete else listing.count.keys
+        if expected is None:
+            return not_tested("the number of all keys is unknown; see metrics")
+        if len(keys) < expected:
+            says = f"an admin lists {len(keys):,} of {counted(expected, 'key')}; hsmctl does not depend on it"
+            return Tested(FindingLevel.WARN, says)
+        return holds(f"an admin lists every key ({len(keys):,})")
+
+    def _each_hsm(self) -> Tested:
+        if self._mode is None:
+            return _NO_CLI
+        hsms = [hsm for hsm in self._cluster.active_hsms if hsm.address or hsm.address6]
+        if len(hsms) < 2:
+            return not_tested("it needs two ACTIVE HSMs")
+        with self._console(self._mode) as console:
+            entry = console.configuration().of(self._cluster_id)
+            address = hsms[0].addresses_for(entry.addresses if entry else ())[0]
+            with console.isolated(()).open(hsms[0].hsm_id, address, end_of_limit(self._connection.clock)) as session:
+                listed = len(session.serials)
+        if listed != 1:
+            says = f"cloudhsm-cli lists {counted(listed, 'HSM')} although it reaches only one"
+            return Tested(FindingLevel.WARN, says, "use sync check --via login instead of --via each-hsm")
+        return holds("cloudhsm-cli starts with one reachable HSM and lists only that one")
+
+    def _named_configuration(self) -> Tested:
+        if self._mode is None or not self.transcripts[self._mode].has_answered("cluster hsm-info"):
+            return _NO_CLI
+        with cli_trial(self._mode), self._connection.console.open(self._cluster_id, self._host) as console:
+            is_read = console.reads_named_configuration()
+        if is_read:
+            return holds("cloudhsm-cli reads the file that CLOUDHSM_CONFIG_FILENAME names")
+        return Tested(FindingLevel.WARN, "cloudhsm-cli ignores CLOUDHSM_CONFIG_FILENAME", BUG_REPORT)
+
+    def _retry_mode(self) -> Tested:
+        if not self._host:
+            return _NO_CLI
+        with self._connection.console.open(self._cluster_id, self._host) as console:
+            self.configuration.add(json_document(console.configuration_text()))
+            retry_mode = console.configuration().retry_mode
+        if retry_mode:
+            return holds("the configuration has the retry mode where hsmctl reads it")
+        if any("retry" in name.lower() for path in self.configuration.types for name in path):
+            return wrong("the configuration has a setting about retries that hsmctl does not read")
+        return not_tested("the configuration has no retry mode")
+
+    def _quorum_tokens(self) -> Tested:
+        if self._mode is None:
+            return _NO_CLI
+        with self._console(self._mode) as console:
+            seconds_before = _token_seconds(console)
+            if not seconds_before:
+                return not_tested("no quorum token is open")
+            self._connection.clock.sleep(_TOKEN_PAUSE_SECONDS)
+            seconds_after = _token_seconds(console)
+        if seconds_after == seconds_before:
+            return wrong("the lifetime of an open quorum token does not run down")
+        return holds("the lifetime of an open quorum token runs down")
+
+    def _oracle_label(self) -> Tested:
+        if self.listing is None:
+            return _NO_KEYS
+        labels = [key.label for key in self.listing.keys if key.label.startswith("ORACLE.TDE")]
+        if not labels:
+            return not_tested("no listed key is Oracle's")
+        if any(label.encode().startswith(MASTER_KEY) for label in labels):
+            return holds("Oracle's master key has the expected label")
+        return wrong("no key of Oracle has the expected label")
+
+
+def _token_seconds(console: CliConsole) -> list[int]:
+    """Return the lifetimes of the open quorum tokens."""
+    _, tokens = console.quorum()
+    return sorted(token.seconds for token in tokens or () if token.seconds)

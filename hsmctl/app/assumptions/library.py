@@ -1,0 +1,146 @@
+"""Tests the assumptions about the PKCS#11 library, and about how its objects add up to CloudWatch's count."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from hsmctl.app.assumptions.aws import AwsAssumptions
+from hsmctl.app.assumptions.cli import CliAssumptions
+from hsmctl.app.assumptions.result import Tested, holds, not_tested, wrong
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, set_token
+from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.connection import Connection, is_stored
+from hsmctl.host.io.cli_answers import BUG_REPORT
+from hsmctl.password.places import PasswordPlaces
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.library_setup import UnknownSlot
+from hsmctl.token.rules.mechanism import TokenFacts
+from hsmctl.token.rules.replica import Replica
+
+_ML_DSA = ("CLOUDHSM_ML_DSA_KEY_PAIR_GEN", "CLOUDHSM_ML_DSA")
+_WRAPS = tuple(f"CLOUDHSM_AES_KEY_WRAP_{padding}_PAD" for padding in ("NO", "PKCS5", "ZERO"))
+_MECHANISMS = ("CLOUDHSM_AES_GCM", *_WRAPS)
+"""The vendor mechanisms that hsmctl uses on every HSM type; a token lists one by this name if its number is right."""
+_FIRST_VENDOR_NUMBER = 0x80000000
+
+
+class LibraryAssumptions:
+    """The tests of the library. They run in turn, after those of cloudhsm-cli, whose results they use."""
+
+    def __init__(self, connection: Connection, cluster: Cluster, aws: AwsAssumptions, cli: CliAssumptions) -> None:
+        self._connection = connection
+        self._cluster = cluster
+        self._aws = aws
+        self._cli = cli
+        self._certificates: int | None = None
+        self._library: TokenFacts | None = None
+        self._slot_error: UnknownSlot | None = None
+
+    def tests(self) -> Mapping[str, Callable[[], Tested]]:
+        """Return each test by the name of its assumption."""
+        return {
+            "mechanisms": self._mechanisms,
+            "slots": self._slots,
+            "ml-dsa": self._ml_dsa,
+            "key-counts": self._key_counts,
+        }
+
+    def _mechanisms(self) -> Tested:
+        connection = self._connection
+        try:
+            replicas = connection.key_replicas(self._cluster)
+        except (UsageError, Unreachable) as error:
+            return replace(not_tested("no host or token has the library", error.hint), detail=error.why)
+        if not replicas:
+            return not_tested("the cluster has no HSM")
+        replica = replicas[0]
+        if not is_stored(connection.login_entry(replica).password):
+            fix = "say where it is stored: " + set_token(replica.name, password=PASSWORD_SOURCE)
+            if replica.is_implied:
+                fix = connection.use(PasswordPlaces).missing_login_hint(replica.cluster_id)
+            return not_tested("the crypto user's password is not stored", fix)
+        if self._cli.has_login_failed:
+            return not_tested("the login failed; see cli-keys")
+        try:
+            facts = connection.token_opener.look([replica], seconds_left(), self._read_library)
+        except UnknownSlot as error:
+            self._slot_error = error
+            return not_tested("the cluster's slot is unknown; see slots")
+        except (Conflict, Unreachable) as error:
+            if not replica.is_implied:
+                raise
+            untested = not_tested("the client host has no library that can be used", error.hint)
+            return replace(untested, detail=str(error))
+        if not facts.is_cloudhsm:
+            return not_tested("the PKCS#11 library is not CloudHSM's")
+        self._library = facts
+        missing = [name for name in _MECHANISMS if not facts.offers(name)]
+        if missing:
+            return wrong(f"the library lacks {', '.join(missing)}" + _unnamed_mechanisms(facts))
+        return holds("the library has the expected vendor mechanisms" + _unnamed_mechanisms(facts))
+
+    def _slots(self) -> Tested:
+        if self._slot_error:
+            return wrong("with one cluster in its configuration, the library has no single slot", str(self._slot_error))
+        if self._library is None:
+            return not_tested("the library was not read; see mechanisms")
+        configurations = [component.configuration for component in self._cli.components if component.name == "pkcs11"]
+        if not any(configuration and len(configuration.clusters) > 1 for configuration in configurations):
+            return not_tested("the library on the client host has only one cluster")
+        return holds("on a host with several clusters, the library has one slot for this one")
+
+    def _read_library(self, _: Replica, token: Token) -> TokenFacts:
+        self._certificates = sum(key.identity.object_class is ObjectClass.CERTIFICATE for key in token.inventory().keys)
+        return token.objects.describe()
+
+    def _ml_dsa(self) -> Tested:
+        if self._library is None:
+            return not_tested("the library was not read; see mechanisms")
+        makes, signs = map(self._library.offers, _ML_DSA)
+        if not makes:
+            return not_tested("the library has no ML-DSA")
+        if not signs:
+            return wrong(f"the library lacks {_ML_DSA[1]}")
+        return holds(f"the library lists {_ML_DSA[1]}")
+
+    def _key_counts(self) -> Tested:
+        if self._cli.listing is None:
+            return not_tested("no keys were listed; see cli-keys")
+        scope = self._cli.listing.scope
+        keys = scope.listed_keys
+        certificates = self._certificates
+        counts = self._aws.key_counts()
+        if len(counts) != 1:
+            return not_tested(
+                "the HSMs report different key counts, or none", Command("sync check", cluster=SAME_CLUSTER)
+            )
+        (count,) = counts
+        says = f"CloudWatch counts {count:,}, and the crypto users see {counted(keys, 'key')}"
+        if count < keys:
+            return Tested(FindingLevel.WARN, says, "if keys are new, wait 10 minutes; otherwise: " + BUG_REPORT)
+        if count == keys:
+            about = "certificates are not counted" if certificates else "no certificates were seen"
+            return holds(f"{says}; {about}")
+        if certificates and count == keys + certificates:
+            says += f" and {counted(certificates, 'certificate')}, so a missing certificate looks like a missing key"
+            return Tested(FindingLevel.WARN, says)
+        if not scope.unlisted:
+            return Tested(
+                FindingLevel.WARN, says, "if keys were just deleted, wait 10 minutes; otherwise: " + BUG_REPORT
+            )
+        return not_tested(f"{says}; the others may belong to users that were not listed", scope.fix)
+
+
+def _unnamed_mechanisms(facts: TokenFacts) -> str:
+    vendor = (mechanism for mechanism in facts.mechanisms if mechanism.number >= _FIRST_VENDOR_NUMBER)
+    others = [f"{mechanism.number:#x}" for mechanism in vendor if not mechanism.name.startswith("CLOUDHSM_")]
+    if others:
+        return f"; it also has {', '.join(others)}"
+    return ""

@@ -1,0 +1,55 @@
+"""Runs the tests of all assumptions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from hsmctl.app.assumptions.audit_log import AuditLogAssumptions
+from hsmctl.app.assumptions.aws import AwsAssumptions
+from hsmctl.app.assumptions.cli import CliAssumptions
+from hsmctl.app.assumptions.library import LibraryAssumptions
+from hsmctl.app.assumptions.result import Tested, not_tested, result_of_error
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fanout import each
+from hsmctl.base.progress import PROGRESS
+from hsmctl.base.time_limit import more_time, seconds_left
+from hsmctl.connection import Connection
+
+_SECONDS_TO_PRINT = 1.0
+"""The part of the time limit that stays free for the results and the report."""
+
+
+class Assumptions:
+    """The tests of one cluster with an ACTIVE HSM."""
+
+    def __init__(self, connection: Connection, cluster: Cluster) -> None:
+        self._clock = connection.clock
+        self.cluster = cluster
+        self._aws = AwsAssumptions(connection, cluster)
+        self.cli = CliAssumptions(connection, cluster)
+        self._library = LibraryAssumptions(connection, cluster, self._aws, self.cli)
+        self.audit_log = AuditLogAssumptions(connection, cluster)
+
+    def run(self) -> dict[str, Tested]:
+        """Return the result of each test, by the name of its assumption."""
+        results = self._run_together(self._aws.tests())
+        in_turn = {**self.cli.tests(), **self._library.tests(), **self.audit_log.tests()}
+        # It comes last, because a refusal of its login would keep the other tests from logging in.
+        in_turn["cli-single"] = in_turn.pop("cli-single")
+        for name, test in in_turn.items():
+            PROGRESS.debug("testing %s", name)
+            results |= self._run_together({name: test})
+        return results
+
+    def _run_together(self, tests: Mapping[str, Callable[[], Tested]]) -> dict[str, Tested]:
+        seconds = seconds_left() - _SECONDS_TO_PRINT
+        if seconds <= 0:
+            return dict.fromkeys(tests, not_tested("timed out", more_time()))
+        began = self._clock.monotonic()
+        results = {}
+        for name, outcome in each(list(tests), lambda name: tests[name](), clock=self._clock, deadline=began + seconds):
+            result = result_of_error(outcome.error) if isinstance(outcome, Failed) else outcome.value
+            results[name] = replace(result, seconds=self._clock.monotonic() - began)
+        return {name: results[name] for name in tests}

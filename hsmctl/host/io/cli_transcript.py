@@ -1,0 +1,87 @@
+"""What cloudhsm-cli has printed during a trial, summed up by command."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from hsmctl.base.errors import Unreachable, UsageError
+from hsmctl.host.io.cli_answers import CliExchange, cleaned, control_sequences, find_envelope, without_log
+from hsmctl.host.io.cli_single import REFUSED_LOGIN
+from hsmctl.host.rules.answer_shapes import Shape, differences
+from hsmctl.host.rules.cli_messages import known
+from hsmctl.token.rules.key_availability import KeyUnavailable
+
+START = "cloudhsm-cli interactive"
+_LAST_SEQUENCES = 12
+_MAY_FAIL = (START, "login", "quorum token-sign list")
+"""Single commands replace the first, a password can be wrong, and releases differ in who may list the tokens."""
+_CAUSES_ELSEWHERE = (Unreachable, UsageError, KeyUnavailable)
+"""The errors of known messages that are about the network, the configuration or the cluster, not about the command."""
+
+
+@dataclass(kw_only=True)
+class CommandRecord:
+    """All runs of one command. It has the names of users and keys, but no password."""
+
+    runs: int = 0
+    slowest_seconds: float = 0.0
+    shape: Shape = field(default_factory=Shape)
+    """That of the successful answers; empty if there was none."""
+    other_output: list[str] = field(default_factory=list)
+    """Each different text that it printed instead of a successful answer: errors, prompts and questions."""
+    control_sequences: list[str] = field(default_factory=list)
+    """The last ones that it sent to the terminal."""
+
+    @property
+    def is_refused(self) -> bool:
+        """Return whether it has never succeeded, and no known message puts the cause elsewhere."""
+        if self.shape.types or not self.other_output:
+            return False
+        if REFUSED_LOGIN.search(self.other_output[-1]):  # a single command logs in by itself
+            return False
+        messages = known(self.other_output[-1])
+        return not any(issubclass(message.error, _CAUSES_ELSEWHERE) for message in messages)
+
+
+class CliTranscript:
+    """A listener for `cli_trial`; several threads may call it."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self.records: dict[str, CommandRecord] = {}
+        """By the command without its options."""
+
+    def __call__(self, exchange: CliExchange) -> None:
+        """Add what the program has printed."""
+        envelope = find_envelope(exchange.printed)
+        with self._lock:
+            record = self.records.setdefault(exchange.command, CommandRecord())
+            record.runs += 1
+            record.slowest_seconds = max(record.slowest_seconds, exchange.seconds)
+            record.control_sequences = [*record.control_sequences, *control_sequences(exchange.printed)]
+            del record.control_sequences[:-_LAST_SEQUENCES]
+            if envelope is not None and envelope["error_code"] == 0:
+                record.shape.add(envelope)
+                return
+            text = without_log(cleaned(exchange.printed)).strip()
+            if text and text not in record.other_output:
+                record.other_output.append(text)
+
+    def has_answered(self, command: str) -> bool:
+        """Return whether a command has succeeded at least once."""
+        return command in self.records and bool(self.records[command].shape.types)
+
+    def surprises(self, commands: Collection[str] | None = None) -> list[str]:
+        """Return a sentence, without names, for each refusal or unexpected member; by default of all commands."""
+        with self._lock:
+            records = dict(self.records)
+        sentences = []
+        for command, record in records.items():
+            if commands is not None and command not in commands:
+                continue
+            if record.is_refused and command not in _MAY_FAIL:
+                sentences.append(f"{command} was refused, or did not answer with the documented JSON")
+            sentences += differences(command, record.shape)
+        return sentences

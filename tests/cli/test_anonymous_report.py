@@ -1,0 +1,50 @@
+"""What a cluster has printed loses its names, ids and addresses before it enters a bug report."""
+
+import pytest
+
+from hsmctl.app.assumptions.anonymous import Anonymizer
+
+
+@pytest.fixture(scope="module")
+def anonymizer():
+    return Anonymizer(["backup", "root key"])
+
+
+def test_a_usage_error_stays_whole(anonymizer):
+    text = "error: invalid value '1000' for '--max-items <MAX_ITEMS>': 1000 is not in 1..=100"
+    assert anonymizer.text(text) == text
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "10.1.2.3:2223",
+        "fd00::1",
+        "111122223333",
+        "cluster-abcdefghijk",
+        "/home/ann/cli.cfg",
+        "ann@example.com",
+        "Zyxcorp",
+        "ops_cu",
+        "0x00000000001a2b3c",
+        "Backup",
+        "root key",
+    ],
+)
+def test_a_name_in_a_message_is_hidden(anonymizer, name):
+    assert anonymizer.text(f"Error: cannot read '{name}'.") == "Error: cannot read '…'."
+
+
+@pytest.mark.parametrize("name", ["lockoutState", "sha256", "Priv/Secret Key Handle", "cluster-coverage"])
+def test_a_member_keeps_its_name(anonymizer, name):
+    assert anonymizer.member(name) == name
+
+
+@pytest.mark.parametrize("name", ["backup", "hsm-abcdefghijk", "10.1.2.3", "0x1a2b3c", "ann@example.com"])
+def test_a_member_that_is_named_after_something_is_hidden(anonymizer, name):
+    assert anonymizer.member(name) == "…"
+
+
+def test_the_key_of_a_map_is_kept_only_if_it_is_ordinary(anonymizer):
+    assert anonymizer.member("key-details", may_be_name=True) == "key-details"
+    assert anonymizer.member("zyxcorp", may_be_name=True) == "…"
