@@ -33,6 +33,7 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import FULL, KMS_USER, Role
+from hsmctl.host.session_check import change_obstacles
 from hsmctl.key.admins import Act, Admins
 from hsmctl.kms.io.stores import AwsStoreChanges
 from hsmctl.kms.key_reading import KmsKeyReader
@@ -287,7 +288,12 @@ class KeyStores(Service):
         try:
             with self.connection.console.open(access.cluster_id, access.host) as console:
                 ready = self.use(ChangePreconditions).check_on(console, access, ChangeEffects(service=QuorumTopic.USER))
-                ready += self.use(Admins).login_obstacles(access, console.users())
+                users = console.users()
+                ready += self.use(Admins).login_obstacles(access, users)
+                verb = "change-password" if any(user.name == KMS_USER for user in users) else "create"
+                line = f"user {verb} --username {KMS_USER} --role {Role.CRYPTO_USER}"
+                for obstacle in change_obstacles(console, access.admin, Role.ADMIN, [line], QuorumTopic.USER):
+                    ready += (replace(obstacle, fix=obstacle.fix + "; then add --ask-password"),)
         except HsmctlError as error:
             fix = error.hint + "; or set the password yourself and add --ask-password"
             ready = (

@@ -108,6 +108,14 @@ def test_without_a_client_host_the_user_is_unknown_and_its_password_can_be_typed
     assert world.tried == [KNOWN_PASSWORD]
 
 
+def test_without_an_interactive_mode_the_user_is_created_by_hand(world):
+    world.consoles.cluster.has_interactive_mode = False
+    refusal = world.run("kms store create orders", 5).err
+    assert "`user create --username kmsuser --role crypto-user`; then add --ask-password" in refusal
+    world.change_user(password=KNOWN_PASSWORD)
+    world.run("kms store create orders --ask-password")
+
+
 def passing(code):
     return lambda world: setattr(world, "failure", code), code, lambda world: setattr(world, "failure", "")
 
