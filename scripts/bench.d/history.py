@@ -8,9 +8,9 @@ newest are also put into the bucket, so a runner that asked for any other would 
 """
 
 import json
-import os
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -19,7 +19,7 @@ from typing import Any
 
 from measuring import HSMCTL, PYTHON, Cost, ScratchLab, median, run, scratch_lab, show
 
-RUNS = 7
+RUNS = 5
 CHANGES_A_DAY = 16
 BUCKET = "hsmctl-lab"
 COUNTING = """
@@ -29,7 +29,7 @@ call = BaseClient._make_api_call
 def counted(client, operation, parameters):
     if client.meta.service_model.service_name == "s3":
         with open(LOG, "a") as log:
-            print(operation, parameters.get("Key", parameters.get("Prefix", "")), file=log)
+            print(operation, parameters.get("Key", parameters.get("Prefix", "/")).split("/")[1], file=log)
     return call(client, operation, parameters)
 BaseClient._make_api_call = counted
 main()
@@ -101,7 +101,7 @@ def write_history(env: dict[str, str], *arguments: object) -> None:
 
 def own_machine(lab: ScratchLab, model: Path, change_count: int) -> dict[str, str]:
     env = lab.env | {"HSMCTL_STATE_HOME": f"{lab.folder}/own-{change_count}"}
-    write_history(env, "own", model, Path(env["HSMCTL_STATE_HOME"], model.parent.name), change_count)
+    write_history(env, "own", model, env["HSMCTL_STATE_HOME"], change_count)
     return env
 
 
@@ -111,13 +111,13 @@ def team_machine(lab: ScratchLab, model: Path, change_count: int) -> dict[str, s
         "HSMCTL_SHARED_STATE": f"s3://{BUCKET}/{change_count}",
     }
     run([HSMCTL, "team", "status"], env)
-    write_history(env, "team", model, Path(env["HSMCTL_STATE_HOME"], model.parent.name), change_count)
+    write_history(env, "team", model, env["HSMCTL_STATE_HOME"], change_count)
     return env
 
 
 def compare_status(first_day: dict[str, str], later: dict[str, str], change_count: int) -> None:
-    run([HSMCTL, "operation", "list"], first_day)
-    show("making the summary, once", run([HSMCTL, "operation", "list"], later))
+    run([HSMCTL, "operation", "show", f"{CHANGES_A_DAY - 1:026d}"], first_day)
+    show("making the summary, once", run([HSMCTL, "operation", "show", f"{change_count - 1:026d}"], later))
     time.sleep(2)
     runs = [[run([HSMCTL, "status"], env) for env in (first_day, later)] for _ in range(RUNS)]
     before, after = map(median, zip(*runs, strict=True))
@@ -133,10 +133,9 @@ def count_requests(lab: ScratchLab, env: dict[str, str], change_count: int) -> N
     log = lab.folder / f"requests-{change_count}"
     runner = env | {"HSMCTL_STATE_HOME": f"{lab.folder}/runner-{change_count}"}
     run([PYTHON, "-c", f"LOG = {str(log)!r}{COUNTING}", "sync", "check", "--all-clusters", "--require-keys"], runner)
-    requests = log.read_text().splitlines()
-    print(f"  a fresh runner's sync check after {change_count:,} changes: {len(requests)} requests to S3")
-    if os.environ.get("VERBOSE"):
-        print("\n".join(requests))
+    requests = Counter(log.read_text().splitlines())
+    print(f"  a fresh runner's sync check after {change_count:,} changes: {requests.total()} requests to S3")
+    print("   ", ", ".join(f"{count} {name}" for name, count in requests.items()))
 
 
 def main() -> None:
@@ -149,7 +148,7 @@ def main() -> None:
     with scratch_lab() as lab:
         lab.up(hsms=2, seed_keys=20)
         make_real_changes(lab)
-        (model,) = lab.folder.glob("state/**/journal.jsonl")
+        model = Path(lab.env["HSMCTL_STATE_HOME"], "journal.jsonl")
         for name, make_machine in (("own state", own_machine), ("shared state", team_machine)):
             print(name)
             first_day = make_machine(lab, model, CHANGES_A_DAY)
