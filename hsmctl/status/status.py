@@ -156,6 +156,7 @@ class StatusChecks(Service):
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
                 checked_users=self.connection.context_of(cluster).checked_users,
+                retired_users=frozenset(map(str.lower, self.connection.context_of(cluster).retired_users)),
                 accepted_users=required_users(self.connection.context_of(cluster)).accepted,
                 open_operations=_operations_of(cluster.cluster_id, journal),
                 actions=value_or(journal, _Journal((), {})).actions.get(cluster.cluster_id, EarlierActions()),

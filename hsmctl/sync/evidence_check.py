@@ -15,12 +15,13 @@ from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster, HsmState
+from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.errors import Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import each, within
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.time_limit import deadline_for_extras
-from hsmctl.change.rules.operation import Operation, OperationState, operations
+from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import WRITES
@@ -31,7 +32,7 @@ from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed, SkippedHost
-from hsmctl.host.rules.user import Role, Trouble
+from hsmctl.host.rules.user import Role, Trouble, with_retired
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
@@ -321,13 +322,15 @@ class EvidenceChecks(Service):
             key_counts=report.evidence.series.get(KEY_METRIC, {}),
             has_client_hosts=has_client_host(self.connection.context_of(cluster)),
             price_per_hour=self.context.price_per_hour,
+            checked_users=self.connection.context_of(cluster).checked_users,
         )
         try:
-            records = list(self.journal.records())
-            known = operations(records)
-            actions = earlier_actions(records, known).get(cluster.cluster_id, situation.actions)
+            summary = self.journal.summary()
+            known = summary.operations
+            actions = earlier_actions(summary.records, known).get(cluster.cluster_id, situation.actions)
             situation = replace(situation, actions=actions, interrupted=self._interrupted_operation_ids(cluster, known))
             situation = replace(situation, hold=self.connection.holds.of(cluster.cluster_id))
+            situation = replace(situation, section=own_section(self.context, cluster, self.account.described))
         except HsmctlError as error:
             _logger.info("the journal or the holds were not read: %s", error)
         store_passwords = password_command(self.connection, cluster.cluster_id, situation.unlisted_owners)
@@ -335,6 +338,21 @@ class EvidenceChecks(Service):
         new_ids = situation.new_hsm_ids
         findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in report.findings]
         return replace(report, findings=with_next_steps(findings, situation))
+
+    def _add_host_report(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
+        """Add connections, users, quorum values and trust anchors; hsm1.medium has no trust anchors."""
+        retired_names = self.connection.context_of(evidence.cluster_id).retired_users
+        connected = len(console.hsms())
+        users = with_retired(console.users(), retired_names)
+        evidence = replace(evidence, host=console.host, connected=connected, users=users)
+        if entry := console.configuration().of(evidence.cluster_id):
+            evidence = replace(evidence, configured=entry.addresses)
+        try:
+            values, tokens = console.quorum()
+            trust_anchors = console.anchors() if anchors else ()
+            return replace(evidence, values=values, tokens=tokens or (), anchors=trust_anchors)
+        except HsmctlError as error:
+            return _add_failure(evidence, EvidenceLevel.HOST, error)
 
     def _interrupted_operation_ids(self, cluster: Cluster, known: Sequence[Operation]) -> list[str]:
         """Return the ids of the cluster's open operations that no process is running."""
@@ -398,7 +416,7 @@ class EvidenceChecks(Service):
         has_anchors = cluster.hsm_type != _TYPE_WITHOUT_MTLS
         try:
             with self.connection.console.open(cluster.cluster_id, None) as console:
-                evidence = _add_host_report(evidence, console, anchors=has_anchors)
+                evidence = self._add_host_report(evidence, console, anchors=has_anchors)
                 if not has_anchors:
                     return replace(evidence, enforcement="none")
                 return self._enforcement(evidence, console, may_prompt=may_prompt)
@@ -437,7 +455,7 @@ class EvidenceChecks(Service):
         try:
             with self.connection.console.open(evidence.cluster_id, host, skipped=skipped) as console:
                 evidence = replace(evidence, skipped_hosts=tuple(skipped))
-                evidence = _add_host_report(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
+                evidence = self._add_host_report(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
                 if EvidenceLevel.LOGIN not in levels:
                     return evidence
                 logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or (), may_prompt=may_prompt)
@@ -571,19 +589,6 @@ def _logs_can_locate(finding: CoverageFinding) -> bool:
     """Return whether audit logs can show which HSM causes the finding."""
     of_users = finding.kind in (EvidenceKind.USER, EvidenceKind.QUORUM)
     return finding.severity is EvidenceSeverity.DRIFT and (of_users or finding.cause == MISSING)
-
-
-def _add_host_report(evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
-    """Add connections, users, quorum values and trust anchors; hsm1.medium has no trust anchors."""
-    evidence = replace(evidence, host=console.host, connected=len(console.hsms()), users=console.users())
-    if entry := console.configuration().of(evidence.cluster_id):
-        evidence = replace(evidence, configured=entry.addresses)
-    try:
-        values, tokens = console.quorum()
-        trust_anchors = console.anchors() if anchors else ()
-        return replace(evidence, values=values, tokens=tokens or (), anchors=trust_anchors)
-    except HsmctlError as error:
-        return _add_failure(evidence, EvidenceLevel.HOST, error)
 
 
 def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> ClusterEvidence:

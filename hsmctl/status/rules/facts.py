@@ -88,6 +88,8 @@ class Facts:
     """Those of all its clusters."""
     checked_users: tuple[str, ...] = ("",)
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
+    retired_users: frozenset[str] = frozenset()
+    """The users who are meant to stay locked, in lower case."""
     accepted_users: frozenset[str] = frozenset()
     """The crypto users whose keys it need not list."""
     client_hosts: tuple[str, ...] = ()
@@ -165,6 +167,8 @@ class Facts:
             has_client_hosts=self.has_client_hosts,
             price_per_hour=self.price_per_hour,
             password_command=self.password_command,
+            checked_users=self.checked_users,
+            section=self.section,
         )
 
     def has_hosts_beside(self, client: str) -> bool:

@@ -266,6 +266,8 @@ def of_open_problems(facts: Facts) -> Iterator[Problem]:
         if stored.subject.topic is Topic.CLIENT and facts.is_host_gone(stored.name, problem.found_in.at):
             continue
         finding = current_finding(problem, facts.cluster, value_or(facts.backups, ()))
+        if finding and finding.troubles == (Trouble.LOCKED,) and finding.name.lower() in facts.retired_users:
+            continue
         if finding is None and stored.key:
             further_keys.append(problem)
         elif finding is None:

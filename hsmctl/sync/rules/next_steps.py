@@ -18,6 +18,7 @@ from hsmctl.base.text_format import brief, counted, printable
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.host.rules.user import KMS_USER, Trouble
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
@@ -43,6 +44,7 @@ Steps = tuple[NextStep, ...]
 _CHANGES_OF_HSMS = frozenset({"hsm add", "hsm remove", "hsm replace", "cluster scale"})
 _LONGEST_CREATION = timedelta(hours=1)
 ATTACH_EVIDENCE = "Attach the evidence, in which names are redacted."
+_KEEP_LOCKED = "Keep the user locked"
 _COPIES = "AWS copies keys in the background."
 _ONE_IS_ENOUGH = "An HSM was added for this already, and that did not repair it."
 
@@ -110,10 +112,20 @@ def _steps(finding: CoverageFinding, situation: Situation) -> Steps:
         return _differing_key_steps(finding, situation)
     if finding.name == KEY_METRIC and finding.cause == LASTING_GAP and _were_keys_checked_since(finding, situation):
         return _MissingKey(finding, situation).steps()
+    if finding.troubles == (Trouble.LOCKED,) and own_steps:
+        own_steps = (*(step for step in own_steps if step.title != _KEEP_LOCKED), *_retirement(finding.name, situation))
     if not own_steps and finding.repair:
         fix = Fix.of_hint(finding.repair)
         own_steps = (NextStep(StepAction.REPAIR, "", fix.says, fix.command),)
     return _mark_due(*own_steps or (_check_at(situation.now + SETTLED, situation),))
+
+
+def _retirement(user: str, situation: Situation) -> Steps:
+    """Return the alternative to unlocking a user, unless the context or KMS logs in as that user."""
+    if situation.section is None or user.lower() in (KMS_USER, *map(str.lower, situation.checked_users)):
+        return ()
+    command = situation.section.command({"retired_users": user}, add=True)
+    return (NextStep(StepAction.REPAIR, _KEEP_LOCKED, "Only if the user is retired.", command),)
 
 
 def _mark_due(*steps: NextStep) -> Steps:

@@ -13,6 +13,7 @@ from typing import Any
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Ok
+from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
@@ -104,6 +105,10 @@ class Situation:
     """The ids of the cluster's open operations that no process is running."""
     password_command: str = ""
     """The command that lets checks list the keys of the `unlisted_owners`; empty if there is none."""
+    checked_users: Collection[str] = ()
+    """The crypto users as whom the context logs in."""
+    section: ClusterSection | None = None
+    """Where the cluster's own settings go, if that is known."""
 
     @cached_property
     def problems(self) -> tuple[OpenProblem, ...]:
