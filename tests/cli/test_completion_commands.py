@@ -14,6 +14,8 @@ from pathlib import Path
 import pytest
 from click.shell_completion import ShellComplete
 from support.command_run import hsmctl
+from support.healthy.shaped_world import ShapedWorld
+from support.healthy.shapes import Shape
 from support.world import CLUSTER, HSMS, World, aes, lab_context
 
 from hsmctl.app import completion_names
@@ -99,6 +101,15 @@ def test_keys_of_aws_come_from_the_last_check_without_a_login(tmp_path: Path) ->
     check = PastCheck(at=now, scope=CLUSTER, verdict="in sync", says="", exit=0, keys=1, replicas=replicas)
     connection.history.record(check, frozenset({Identity(ObjectClass.SECRET, b"1", b"tls")}))
     assert offered(world, "hsmctl key show ", tmp_path, context) == ["tls"]
+
+
+@pytest.mark.parametrize("command", ["sync check", "key list"])
+def test_the_keys_of_a_cluster_come_from_its_last_listing(tmp_path: Path, command: str) -> None:
+    world = ShapedWorld(Shape(), tmp_path)
+    assert offered(world, "hsmctl key show ", tmp_path / "state", world.context) == []
+    world.run(*command.split())
+    labels = sorted(key.label for key in world.contents.keys)
+    assert offered(world, "hsmctl key show ", tmp_path / "state", world.context) == labels
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])

@@ -1,5 +1,7 @@
 """What people type from habit, because aws and kubectl take it."""
 
+import logging
+
 import click
 import pytest
 from hsmctl.screens import named_screen
@@ -17,6 +19,40 @@ ABOUT_SOMETHING_ELSE = (
     *("sync diff", "team"),
 )
 OTHER_CLUSTER = "cluster-zzzzzzzzzzz"
+
+
+@pytest.mark.parametrize("command", ["--json cluster list", "cluster list --json"])
+def test_json_is_short_for_the_format(command):
+    assert hsmctl(World(), *command.split()).document["schema"] == "hsmctl/cluster.list@1"
+
+
+def test_a_usage_error_is_json_too():
+    assert hsmctl(World(), "--json", "clusters").err.startswith('{"error"')
+
+
+def test_debug_logs_everything():
+    hsmctl(World(), "cluster", "list", "--debug")
+    assert logging.getLogger("hsmctl").level == logging.DEBUG
+
+
+@pytest.mark.parametrize("noun", ["cluster", "hsm", "backup", "key", "user"])
+def test_no_headers_leaves_out_only_the_heading(noun):
+    lines = hsmctl(World(), noun, "list").out.splitlines()
+    other_lines = [line for line in lines if not line.isupper()]
+    assert len(other_lines) == len(lines) - 1
+    assert hsmctl(World(), noun, "list", "--no-headers").out.splitlines() == other_lines
+
+
+@pytest.mark.parametrize(("options", "current"), [((), "prod"), (("-c", "dev"), "dev")])
+def test_the_list_of_contexts_marks_the_current_one(tmp_path, options, current):
+    (tmp_path / "config.toml").write_text('default_context = "prod"\n[context.dev]\n[context.prod]\n')
+    ran = hsmctl(World(), "config", "get-contexts", *options, folder=tmp_path)
+    assert [line.split()[1] for line in ran.out.splitlines() if line.startswith("*")] == [current]
+
+
+def test_help_searches_the_manual_and_lists_headings_first():
+    best, *_ = hsmctl(World(), "help", "mfa", "--json").document["data"]
+    assert "MFA" in best["heading"]
 
 
 @pytest.mark.parametrize("path", VERBS)

@@ -1,0 +1,52 @@
+"""Of two rotations of one key at the same time, at most one finishes."""
+
+import pytest
+from support.key.key_token import working_in
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.state.io.journal_file import FileJournal
+from hsmctl.token.rules.key import KeyKind, KeySpec
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory):
+    with working_in(tmp_path_factory.mktemp("rotations")) as world:
+        yield world
+
+
+def interrupt_at(monkeypatch, kind, number, action):
+    """Run `action` once, right after the journal has got this record."""
+    append = FileJournal.append
+
+    def append_and_act(journal, written_kind, fields):
+        append(journal, written_kind, fields)
+        if (written_kind, fields.get("number")) == (kind, number):
+            monkeypatch.undo()
+            action()
+
+    monkeypatch.setattr(FileJournal, "append", append_and_act)
+
+
+def abandon_open_operations(world):
+    for operation_id in world.run("operation", "list", "-o", "name").out.split():
+        world.run("operation", "abandon", operation_id, "--reason", "overtaken")
+
+
+@pytest.mark.parametrize(
+    ("option", "kind", "number", "code"),
+    [
+        ("--rename-old", "operation-started", None, ExitCode.CONFLICT),
+        ("--rename-old", "step-done", 1, ExitCode.CONFLICT),
+        ("--rename-old", "key-renamed", None, ExitCode.CONFLICT),
+        ("--label", "key-generate", None, ExitCode.PARTIAL),
+    ],
+)
+def test_a_rotation_stops_when_another_key_gets_its_label(world, monkeypatch, option, kind, number, code):
+    label = f"kek{option}-{kind}"
+    contested = label if option == "--rename-old" else f"{label}-2"
+    world.key(f"generate aes --label {label}")
+    spec = KeySpec(kind=KeyKind.AES, size="256", label=contested.encode(), key_id=kind.encode())
+    interrupt_at(monkeypatch, kind, number, lambda: world.real["alpha"].generate(spec))
+    ran = world.key(f"rotate {label} {option} {label}-2 --on alpha", code, f"another key has got the label {contested}")
+    assert "Done" not in ran.out
+    abandon_open_operations(world)
