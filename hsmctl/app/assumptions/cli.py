@@ -240,18 +240,16 @@ class CliAssumptions:
         if user.lower() == KMS_USER or not is_stored(self._connection.checking_source(self._cluster_id, user)):
             return not_tested("the users are unknown, and the context's crypto user has no stored password")
         login = self._connection.user_login(self._cluster_id, user)
-        with (
-            self._console(mode) as console,
-            console.login(login, Role.CRYPTO_USER, checks_user=False) as session,
-            suppress(HsmctlError),
-        ):
-            session.keys()
-            self.has_login_failed = False
         transcript = self.transcripts[mode]
+        try:
+            with self._console(mode) as console, console.login(login, Role.CRYPTO_USER, checks_user=False) as session:
+                session.keys()
+        except HsmctlError:
+            if not transcript.surprises([_KEY_LIST]):
+                raise
+        self.has_login_failed = not transcript.has_answered(_KEY_LIST)
         if surprises := transcript.surprises([_KEY_LIST]):
             return wrong("; ".join(surprises))
-        if not transcript.has_answered(_KEY_LIST):
-            return not_tested("key list did not answer")
         return holds("key list is readable; only one crypto user was tried")
 
     def _admin_keys(self) -> Tested:
@@ -316,7 +314,7 @@ class CliAssumptions:
         with self._console(self._mode) as console:
             seconds_before = _token_seconds(console)
             if not seconds_before:
-                return not_tested("no quorum token is open")
+                return not_tested("cloudhsm-cli lists no open quorum token without a login")
             self._connection.clock.sleep(_TOKEN_PAUSE_SECONDS)
             seconds_after = _token_seconds(console)
         if seconds_after == seconds_before:
