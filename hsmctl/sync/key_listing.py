@@ -162,11 +162,13 @@ class KeyListings(Service):
         after_listing: Callable[[CliSession], None] | None = None,
         having: Mapping[str, str] | None = None,
         wait: CopyWait | None = None,
+        only_count: bool = False,
     ) -> ClusterKeyListing:
         """List the keys on an open console, without AWS's count. `after_listing` reads more in each user's session.
 
         Several users list at the same time. At the `deadline`, a monotonic time, the keys that have arrived
         are returned, and no further user logs in. `having` is a filter of `CliSession.keys`, to look for one key.
+        With `only_count`, no key is listed, and `missed_keys` is their number.
         """
         logins_by_user = {login.user.lower(): login for login in logins.logins}
         sessions = threading.Semaphore(_AT_ONCE)
@@ -179,6 +181,8 @@ class KeyListings(Service):
                 if has_ended.is_set():
                     raise late(user).error
                 read = partial(self._keys_of, login=logins_by_user[user], after_listing=after_listing, having=having)
+                if only_count:
+                    read = partial(_count_of, login=logins_by_user[user])
                 try:
                     return read(console, wait)
                 except KeyUnavailable as refusal:
@@ -304,6 +308,11 @@ class KeyListings(Service):
                 raise
             return replace(user_keys, later_error=error)
         return user_keys
+
+
+def _count_of(console: CliConsole, _wait: CopyWait | None, *, login: Login) -> _UserKeys:
+    with console.login(login, Role.CRYPTO_USER) as session:
+        return _UserKeys((), session.count_keys())
 
 
 def _with_first_pages(listing: ClusterKeyListing, user: str, activity: Activity) -> ClusterKeyListing:

@@ -57,6 +57,8 @@ def slow_lab(stack: ExitStack, factor: str) -> ScratchLab:
     lab = stack.enter_context(scratch_lab())
     lab.up(hsms=2, seed_keys=SEED_KEYS_FOR_10_000)
     lab.use_ordinary_context()
+    # The emulated AWS imports each service at its first request, which is no delay of the profile.
+    subprocess.run([HSMCTL, "posture", "check"], env=os.environ | lab.fresh_runner(), capture_output=True, check=False)
     lab.slow_down(factor)
     return lab
 
@@ -119,7 +121,7 @@ def show_keys(lab: ScratchLab) -> list[Result]:
     stages = {
         "first keys": r"backup-wrap-\d+",
         "all keys": "Keys visible to ops_cu",
-        "checked on every HSM": rf"✓.*{KEYS:,} keys",
+        "checked on every HSM": "Every HSM has these keys",
     }
     results = []
     began = time.monotonic()

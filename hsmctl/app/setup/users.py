@@ -176,11 +176,11 @@ class UserSetup:
             self._omit_untried([name])
 
     def _test(self, console: CliConsole, name: str) -> None:
-        listing = self._connection.use(KeyListings).through(console, self._login(name))
+        listing = self._connection.use(KeyListings).through(console, self._login(name), only_count=True)
         if name in listing.errors:
             self._connection.passwords.forget_refused()
             raise listing.errors[name]
-        self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {counted(listing.scope.listed_keys, 'key')}")
+        self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {counted(listing.missed_keys, 'key')}")
 
     def _login(self, name: str) -> ListingLogins:
         listings = self._connection.use(KeyListings)

@@ -194,6 +194,14 @@ class CliSession:
                 answer = self._channel.ask(f"{line} --starting-token {token}")
         return tuple(map(read.reported_key, pages.entries.values())), pages.total
 
+    def count_keys(self) -> int:
+        """The number of keys that the user can see. It is read from one short page, if that reports it."""
+        pages = read.KeyPages()
+        pages.take(self._ask_about_keys("key list --max-items 1"))
+        if pages.total is None:
+            return len(self.keys(verbose=False)[0])
+        return pages.total
+
     def reference_pem(self, reference: str, encoding: str = "reference-pem") -> str:
         """The file by which OpenSSL's engine and provider find a private key. It does not contain the key."""
         path = self._files.fresh()

@@ -241,6 +241,9 @@ class MemorySession:
         found = tuple(key for key, values in listed if all(values.get(k) == v for k, v in wanted))
         return found, len(found)
 
+    def count_keys(self) -> int:
+        return len(self.keys()[0])
+
     def _sees(self, key: ReportedKey) -> bool:
         """A key whose owner is no user of the cluster belongs to whoever asks."""
         if self._user == "admin":
