@@ -129,20 +129,15 @@ def default_limit(overall: str = USUAL_LIMIT) -> str:
     return f"while answers arrive, at most {overall}"
 
 
-class TimeLimit(Rare):
-    """The option --timeout of a command that watches the time itself; it gets the seconds as `deadline`."""
-
-
-def timeout_option(default: str | None = None, says: str = "Time limit.") -> Callable[[F], F]:
-    """Add the option --timeout, whose old name is --deadline."""
+def timeout_option(*, says: str = "Time limit.") -> Callable[[F], F]:
+    """Add the option --timeout, whose old name is --deadline, to a command that ends by `base.time_limit` itself."""
     return click.option(
         "--timeout",
         "--deadline",
         "deadline",
-        cls=TimeLimit,
+        cls=Rare,
         type=Seconds(),
-        default=default,
-        help=f"{says} Default: {default or default_limit()}.",
+        help=f"{says} Default: {default_limit()}.",
     )
 
 

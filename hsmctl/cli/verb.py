@@ -266,10 +266,9 @@ def verb(
             session = click.get_current_context().ensure_object(Session)
             session.begin(may_check=checks)
             session.reads_once = session.hand_over is None and not repeats
-            time_limit = _time_limit(session, named, usual_limit, repeats=repeats)
             watches_time = "deadline" in named
-            if watches_time and not any(option.name == "deadline" and option.default for option in command.params):
-                del named["deadline"]
+            typed_limit = cast("float | None", named.pop("deadline", session.typed.get("timeout")))
+            time_limit = _time_limit(session, typed_limit, usual_limit, repeats=repeats)
             context = click.get_current_context()
             if context.get_parameter_source("admin") is click.core.ParameterSource.DEFAULT:
                 session.default_admin = str(named["admin"])
@@ -311,13 +310,9 @@ def verb(
     return declare
 
 
-def _time_limit(session: Session, named: Mapping[str, Any], usual_limit: str, *, repeats: bool) -> TimeLimit:
+def _time_limit(session: Session, typed_limit: float | None, usual_limit: str, *, repeats: bool) -> TimeLimit:
     """Return the time limit of the running command. In one that repeats, each round has the whole limit."""
-    limit = TimeLimit()
-    if "timeout" in session.typed:
-        limit.typed = cast("float", session.typed["timeout"])
-    elif "deadline" in named and typed("deadline"):
-        limit.typed = named["deadline"]
+    limit = TimeLimit(typed=typed_limit)
     if usual_limit:
         limit.overall = Seconds().convert(usual_limit, None, None)
     if not repeats:

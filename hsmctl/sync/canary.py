@@ -15,6 +15,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import end_of_limit, patience, seconds_left
 from hsmctl.connection import Service
 from hsmctl.sync.key_coverage import Coverage, KeyCoverage
 from hsmctl.sync.replica_check import ReplicaChecks
@@ -26,8 +27,8 @@ MAX_KEYS = 3
 """The largest number of test keys in one run."""
 LABEL = "hsmctl-canary-"
 """The start of every test key's label."""
-CLEANUP_SECONDS = 30.0
-"""Time limit for destroying a test key on all replicas."""
+_SHORTEST_CLEANUP_SECONDS = 30.0
+"""The time for destroying a test key on all replicas, even with a shorter --timeout."""
 _POLL_SECONDS = 0.2
 _SEEN_BY_ALL = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE)
 _INTENDED = "canary-intended"
@@ -96,7 +97,7 @@ class Canaries(Service):
         """Refuse a user who has other keys, because a mistake could destroy them. Every user sees all public keys."""
         if self.context.conveniences.sample_keys:
             return
-        with self.connection.tokens.open(replica, self.connection.login(replica), self.clock.monotonic() + 30) as token:
+        with self.connection.tokens.open(replica, self.connection.login(replica), end_of_limit(self.clock)) as token:
             inventory = token.inventory()
         identities = (key.identity for key in inventory.keys if key.identity.object_class not in _SEEN_BY_ALL)
         other_objects = sum(not identity.label.startswith(LABEL.encode()) for identity in identities)
@@ -118,11 +119,12 @@ class Canaries(Service):
         try:
             with self.connection.tokens.open(maker, login, began + seconds) as token:
                 token.generate(spec)
-            missing = self._missing(identity, replicas, began + seconds)
+            copied_by = min(began + seconds, self.clock.monotonic() + patience())
+            missing = self._missing(identity, replicas, copied_by, began + seconds)
             coverage = None
             took = None
             if not missing:
-                coverage = self.use(KeyCoverage).wait(replicas, [identity], began + seconds)
+                coverage = self.use(KeyCoverage).wait(replicas, [identity], copied_by)
                 if coverage is None or coverage.everywhere:
                     took = self.clock.monotonic() - began
         finally:
@@ -131,17 +133,19 @@ class Canaries(Service):
             label=identity.label.decode(), made_on=maker.name, seconds=took, missing_on=missing, coverage=coverage
         )
 
-    def _missing(self, identity: Identity, replicas: Sequence[Replica], deadline: float) -> tuple[str, ...]:
-        """Wait until every replica lists the key. At the deadline, return the replicas that lack it."""
+    def _missing(
+        self, identity: Identity, replicas: Sequence[Replica], copied_by: float, deadline: float
+    ) -> tuple[str, ...]:
+        """Return the replicas that lack the key at `copied_by`; a search is waited for until the `deadline`."""
         while True:
-            seconds_left = max(0.5, deadline - self.clock.monotonic())
+            seconds = max(0.5, deadline - self.clock.monotonic())
             holders = {
                 reading.replica.name
-                for reading in self._search(replicas, identity, seconds_left)
+                for reading in self._search(replicas, identity, seconds)
                 if isinstance(reading.outcome, Ok) and reading.outcome.value.keys
             }
             missing = tuple(replica.name for replica in replicas if replica.name not in holders)
-            if not missing or self.clock.monotonic() >= deadline:
+            if not missing or self.clock.monotonic() >= copied_by:
                 return missing
             self.clock.sleep(_POLL_SECONDS)
 
@@ -166,7 +170,7 @@ class Canaries(Service):
         """Destroy the test key on every replica that lists it. Returns whether it existed and is now gone."""
         gone = True
         existed = False
-        end = self.clock.monotonic() + CLEANUP_SECONDS
+        end = self.clock.monotonic() + max(_SHORTEST_CLEANUP_SECONDS, seconds_left())
         for replica in replicas:
             try:
                 halfway = (self.clock.monotonic() + end) / 2  # one that hangs leaves time for the others

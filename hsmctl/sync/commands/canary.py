@@ -11,6 +11,7 @@ from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings.hints import config_set
 from hsmctl.base.text_format import counted
+from hsmctl.base.time_limit import TimeLimit, current_limit, limited_by, seconds_left
 from hsmctl.cli.key_tokens import key_replicas
 from hsmctl.cli.parameters import CLUSTER_NAME, crypto_user_option, timeout_option
 from hsmctl.cli.session import Session
@@ -40,11 +41,9 @@ class SyncCanary:
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @click.option("--count", type=click.IntRange(1, MAX_KEYS), default=1, show_default=True, help="Number of test keys.")
 @crypto_user_option
-@timeout_option("30s", "Time limit for each key; destroying it has 30s more.")
+@timeout_option(says="Time limit for each key; it is destroyed even after that.")
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
-def canary_sync(
-    session: Session, cluster: str | None, count: int, crypto_user: str, deadline: float, break_glass: str
-) -> int:
+def canary_sync(session: Session, cluster: str | None, count: int, crypto_user: str, break_glass: str) -> int:
     """Test replication: create a key, wait until every HSM has it, and delete it.
 
     Outside the lab this needs `canary = true` in the context and a crypto user without other keys. PKCS#11 shows a
@@ -59,7 +58,8 @@ def canary_sync(
     session.check_account(cluster)
     replicas = key_replicas(session, cluster, crypto_user)
     of_cluster = [replica for replica in replicas if replica.cluster_id == cluster] or replicas
-    run = connection.use(Canaries).run(as_crypto_user(of_cluster, crypto_user), count=count, seconds=deadline)
+    with limited_by(TimeLimit(typed=current_limit().typed)):  # each key has the whole limit
+        run = connection.use(Canaries).run(as_crypto_user(of_cluster, crypto_user), count=count, seconds=seconds_left())
     answer = _document(run, of_cluster)
     return session.show(CANARY, answer, code=answer.exit)
 
