@@ -70,8 +70,8 @@ _CRYPTOGRAPHY = (
     rule(
         "CR-01",
         _HIGH,
-        "cluster certificates should use SHA-2 and be valid for more than 30 days",
-        "clients refuse the connection; a cluster's own certificates cannot be replaced",
+        "certificates should be valid for more than 30 days, and the cluster's should use SHA-2",
+        "connections and signatures are refused; a cluster's own certificates cannot be replaced",
         Command("cluster show", cluster=SAME_CLUSTER, options={"-o": "wide"}),
         "NIST SP 800-53 SC-12, SC-17",
     ),

@@ -157,6 +157,7 @@ def _renewal(certificate: ListedCertificate, facts: Facts) -> Fix:
             dismiss = Command("sync dismiss", certificate.short_fingerprint, cluster=cluster_id, options=options)
             return Fix(says="renew it (hsmctl help key-tasks), or dismiss it if nothing uses it", command=dismiss)
         case CertificateKind.INTEGRATION:
-            options = {"--host": host, "--cert": Blank("FILE")}
-            apply = Command("integration apply", certificate.name, cluster=None, options=options)
+            apply = Command(
+                "integration apply", certificate.name, cluster=None, options={"--host": host, "--cert": Blank("FILE")}
+            )
             return Fix(says="install a new certificate, or let a CA key issue it with --ca-key", command=apply)
