@@ -389,7 +389,7 @@ class Session:
             Denied: other users can read the passphrase file.
         """
         if prompt.kind is PromptKind.MFA_CODE:
-            return self._mfa_code(prompt)
+            return ask_mfa_code(prompt)
         file = self._text("passphrase_file")
         if file and prompt.kind is PromptKind.PASSPHRASE:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
@@ -397,15 +397,6 @@ class Session:
         if prompt.kind is PromptKind.PASSWORD and prompt.owner == self.default_admin:
             hint += ", or log in as another admin with --admin NAME"
         return ask(prompt, hint)
-
-    def _mfa_code(self, prompt: Prompt) -> Secret:
-        """Ask for it; the time that this takes does not count towards the time limit."""
-        age = self.age
-        asked_at = age()
-        code = ask_mfa_code(prompt)
-        waited = age() - asked_at
-        self.age = lambda: age() - waited
-        return code
 
     def _without_terminal(self, prompt: Prompt) -> str:
         """Return how to give this secret without a terminal."""

@@ -33,8 +33,7 @@ def check_options(line: str, connection: Connection) -> tuple[str, CheckOptions]
     names = [entry.name for entry in connection.context.clients]
     if client and client not in names:
         raise UsageError(f"--client {client}", "no such client host", f"the context has {', '.join(names) or 'none'}")
-    deadline_typed = parsed.get_parameter_source("deadline") is click.core.ParameterSource.COMMANDLINE
-    seconds = parsed.params["deadline"] if deadline_typed else None
+    seconds = parsed.params["deadline"]
     options = CheckOptions(
         via=via, client=client, reads_tokens=deep, deep=deep, confirmed=parsed.params["yes"], seconds=seconds
     )
