@@ -23,6 +23,7 @@ from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
+from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import WRITES
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest, latest_together, recent
@@ -200,7 +201,9 @@ class EvidenceChecks(Service):
         """Store what a look has seen, and return its report with what earlier looks add."""
         report = self.with_observation(cluster, report, memory, began, deadline)
         if report.observation:
-            remember(self.connection.history, cluster.cluster_id, memory, [report.observation])
+            remember(
+                self.connection.history, cluster.cluster_id, memory, [report.observation, *report.certificate_notes]
+            )
         return self.with_steps(cluster, report, memory)
 
     def with_observation(
@@ -231,7 +234,11 @@ class EvidenceChecks(Service):
                 report = judge(report.evidence, vanished)
                 report = replace(report, findings=with_earlier_looks(report.findings, problems, cluster, now))
             observation = as_sync_check(observation, report)
-        return replace(report, observation=observation)
+        evidence = report.evidence
+        certificate_notes = self.use(CertificateNotes).of_host_report(
+            memory, evidence.anchors, evidence.host, evidence.client_certificate
+        )
+        return replace(report, observation=observation, certificate_notes=tuple(certificate_notes))
 
     def with_deletions(
         self, cluster_id: str, observation: Observation, problems: Sequence[OpenProblem], deadline: float | None
@@ -458,6 +465,10 @@ class EvidenceChecks(Service):
                 evidence = self._add_host_report(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
                 if EvidenceLevel.LOGIN not in levels:
                     return evidence
+                entry = console.configuration().of(evidence.cluster_id)
+                if entry and entry.client_certificate:
+                    pem = self.use(CertificateNotes).read_file(console.host, entry.client_certificate)
+                    evidence = replace(evidence, client_certificate=(entry.client_certificate, pem))
                 logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or (), may_prompt=may_prompt)
                 return self._with_keys(evidence, console, logins, deadline, absent_users, wait)
         except HsmctlError as error:

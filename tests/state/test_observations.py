@@ -19,6 +19,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import remember, store
+from hsmctl.state.rules.certificates import has_certificates
 from hsmctl.state.rules.check_file import packed
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
 from hsmctl.state.rules.observation import Finding, Memory, Method, Observation, Scope, SeenKey, Sighting, keys_of
@@ -325,7 +326,7 @@ def test_repeated_checks_do_not_add_up_and_a_newer_format_is_refused(office):
     for _ in range(3):
         office.check("ann", MISSING)
     memory = office.history_of("ben").memory(CLUSTER)
-    assert len(memory.observations) == 1
+    assert [has_certificates(observation) for observation in memory.observations] == [True, False]
     assert unpack_memory(pack_memory(memory)) == memory
     with pytest.raises(Conflict, match="format"):
         unpack_memory(packed([b'{"format": 2}']))

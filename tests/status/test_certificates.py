@@ -1,0 +1,221 @@
+"""What a command has read of a certificate reaches `status`, the metrics and the audit, until it is renewed."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from support.initialization import certificates
+from support.integration.service_world import ServiceWorld
+from support.key.missing_keys import missing, report
+from support.world import CLUSTER, HSMS, NOW, aws_context
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.settings.entries import ClientEntry
+
+CA = certificates.root("clients", NOW)
+KEY = ec.generate_private_key(ec.SECP256R1())
+CONFIRM = f"--confirm {CLUSTER[-6:]}"
+
+
+def lasting(days, name="app"):
+    return CA.below(name, NOW, KEY, ca=False, days=(-100, days)).pem
+
+
+@pytest.fixture(scope="module")
+def token_world(tmp_path_factory):
+    world = ServiceWorld(tmp_path_factory.mktemp("certificates"))
+    with world.real.stack:
+        yield world
+
+
+@pytest.fixture
+def world(token_world, tmp_path, monkeypatch):
+    """A cluster with mutual TLS, whose host app1 has a certificate for three more days."""
+    monkeypatch.chdir(tmp_path)
+    world = token_world
+    objects = world.real["alpha"].objects
+    for key in objects.find({}):
+        objects.destroy(key)
+    world.reset()
+    world.as_cloudhsm()
+    (token,) = world.context.tokens
+    clients = (ClientEntry(name="app1", exec=("false",)),)
+    world.context = replace(aws_context(), tokens=(token,), clients=clients, user=token.user, password=token.password)
+    world.consoles.cluster.anchors["0x01"] = (CA.pem, set(HSMS))
+    world.consoles.cluster.client_certificate = "/client.pem"
+    world.clients.shown = {"app1": "/client.pem"}
+    world.clients.certificates = {"app1": lasting(3)}
+    return world
+
+
+def cluster_row(world, *options):
+    (row,) = world.run("status", *options, "-o", "json").document["data"]["clusters"]
+    return row
+
+
+def alarms(world, *options):
+    findings = cluster_row(world, *options)["findings"]
+    return {row["about"]: row["severity"] for row in findings if row["topic"] == "certificate" and row["about"]}
+
+
+def store(world, label, pem):
+    Path("new.pem").write_text(pem)
+    world.do(f"key cert import new.pem --label {label}")
+
+
+@pytest.mark.parametrize("check", ["client check", "mtls status", "sync check", "posture check", "status --all"])
+def test_a_check_notes_a_client_certificate_and_its_renewal(world, check):
+    assert alarms(world) == {}
+    world.run(*check.split())
+    assert alarms(world) == {"client app1": "warning"}
+    world.clients.certificates["app1"] = lasting(365)
+    world.run(*check.split())
+    assert alarms(world) == {}
+
+
+@pytest.mark.parametrize("check", ["client check", "posture check", "status --all"])
+def test_a_check_reports_the_client_certificate_that_it_has_just_read(world, check):
+    assert f"expires on {NOW + timedelta(days=3):%Y-%m-%d}" in world.run(*check.split()).out
+
+
+def test_a_certificate_expires_without_being_read_again(world):
+    world.clients.certificates["app1"] = lasting(40)
+    world.run("client", "check")
+    assert alarms(world) == {}
+    world.clock.sleep(timedelta(days=41).total_seconds())
+    assert alarms(world) == {"client app1": "critical"}
+
+
+def test_the_advised_command_clears_a_client_certificate(world):
+    world.run("client", "check")
+    assert "client configure app1" in world.run("status").out
+    world.clients.certificates["app1"] = lasting(365)
+    world.do("client configure app1 --client-cert /new.pem --client-key /k")
+    assert alarms(world) == {}
+
+
+def test_a_file_that_cannot_be_read_clears_nothing(world):
+    world.run("client", "check")
+    world.clients.certificates.clear()
+    world.run("client", "check")
+    assert alarms(world) == {"client app1": "warning"}
+    assert "client" in cluster_row(world)["unread_certificates"]
+
+
+def test_only_a_host_that_has_left_the_context_can_be_dismissed(world):
+    world.run("client", "check")
+    world.run("sync", "dismiss", "app1", "--reason", "retired")
+    assert alarms(world) == {"client app1": "warning"}
+    world.context = replace(world.context, clients=())
+    assert "sync dismiss app1" in world.run("status").out
+    world.do("sync dismiss app1 --reason retired")
+    assert alarms(world) == {}
+
+
+def test_a_trust_anchor_is_judged_when_it_is_read_and_until_it_is_removed(world):
+    world.clients.certificates["app1"] = lasting(365)
+    world.consoles.cluster.anchors["0x02"] = (certificates.root("old", NOW, days=(-9, 9)).pem, set(HSMS))
+    assert alarms(world, "--host") == {"anchor 0x02": "warning"}
+    assert alarms(world) == {"anchor 0x02": "warning"}
+    world.do(f"mtls deregister 0x02 {CONFIRM}")
+    assert alarms(world) == {}
+
+
+def test_a_stored_certificate_raises_an_alarm_until_it_has_a_successor(world):
+    store(world, "releases", lasting(5))
+    assert alarms(world) == {"stored releases": "warning"}
+    store(world, "renewed", lasting(400))
+    assert alarms(world) == {}
+    standings = {row["name"]: row["standing"] for row in cluster_row(world)["certificates"] if row["kind"] == "stored"}
+    assert standings == {"releases": "superseded", "renewed": "valid"}
+
+
+def test_a_stored_certificate_is_followed_through_renaming_and_deletion(world):
+    store(world, "releases", lasting(5))
+    world.do("key rename releases retired")
+    assert alarms(world) == {"stored retired": "warning"}
+    world.do(f"key delete retired {CONFIRM}")
+    assert alarms(world) == {}
+
+
+@pytest.mark.parametrize("listing", ["key cert list", "key list", "key lint"])
+def test_a_listing_notes_what_another_machine_has_stored(world, listing):
+    store(world, "releases", lasting(5))
+    world.history = type(world.history)()
+    assert alarms(world) == {}
+    world.run(*listing.split())
+    assert alarms(world) == {"stored releases": "warning"}
+
+
+@pytest.mark.parametrize(("has_storage", "expected"), [(True, {}), (False, {"stored releases": "warning"})])
+def test_an_empty_list_clears_only_if_the_library_has_certificate_storage(world, monkeypatch, has_storage, expected):
+    store(world, "releases", lasting(5))
+    token = world.real["alpha"]
+    token.objects.destroy(*token.objects.find({"class": 1}))
+    monkeypatch.setattr(token, "stores_certificates", has_storage)
+    world.do("key cert list")
+    assert alarms(world) == expected
+
+
+def test_a_dismissed_certificate_stays_dismissed(world):
+    store(world, "releases", lasting(5))
+    world.do("sync dismiss releases --reason unused")
+    world.do("key cert list")
+    assert alarms(world) == {}
+
+
+def test_a_certificate_that_is_not_due_cannot_be_dismissed(world):
+    store(world, "releases", lasting(400))
+    world.do("sync dismiss releases --reason unused", ExitCode.CONFLICT)
+
+
+def test_a_missing_key_and_a_certificate_of_one_label_are_dismissed_separately(world):
+    store(world, "releases", lasting(5))
+    report(world.history, CLUSTER, missing("releases"))
+    world.do("sync dismiss releases --reason 'deleted on purpose'")
+    assert alarms(world) == {"stored releases": "warning"}
+    (advice,) = (row["suggestion"] for row in cluster_row(world)["findings"] if row["about"] == "stored releases")
+    world.do(advice.rpartition("hsmctl ")[2].partition(" --context")[0])
+    assert alarms(world) == {}
+
+
+def test_the_certificate_of_an_integration_is_listed_until_it_is_removed(world):
+    world.clients.certificates["app1"] = lasting(365)
+    world.do("key generate ec --label web")
+    world.as_cloudhsm()
+    world.do("integration apply web --server-name a.test --key web --self-signed --product nginx")
+    assert alarms(world) == {}
+    world.clock.sleep(timedelta(days=70).total_seconds())
+    assert alarms(world) == {"integration web on app1": "warning"}
+    world.do("integration remove web --confirm p1-web")
+    assert alarms(world) == {}
+
+
+def test_status_names_the_kinds_that_were_never_read_until_each_was(world):
+    assert cluster_row(world)["unread_certificates"].keys() == {"anchor", "client", "stored", "integration"}
+    assert "some certificates" in world.run("status").out
+    for line in ("mtls status", "client check", "key cert list", "integration list"):
+        assert line in world.run("status", "-o", "wide").out
+        world.run(*line.split())
+    assert cluster_row(world)["unread_certificates"] == {}
+    assert "certificates" not in world.run("status").out
+
+
+def test_without_a_trust_anchor_no_client_certificate_is_missed(world):
+    world.consoles.cluster.anchors.clear()
+    world.run("status", "--host")
+    assert cluster_row(world)["unread_certificates"].keys() == {"stored", "integration"}
+
+
+def test_the_metrics_have_each_certificate_and_the_kinds_that_were_never_read(world):
+    world.run("client", "check")
+    world.run("metrics", "write", "hsmctl.prom")
+    metrics = Path("hsmctl.prom").read_text()
+    (end,) = re.findall(r'^hsmctl_certificate_end_time_seconds.*about="client app1".* (\S+)$', metrics, re.M)
+    assert float(end) == (NOW + timedelta(days=3)).timestamp()
+    assert re.search(r'^hsmctl_certificates_unread.*kind="stored"', metrics, re.M)
