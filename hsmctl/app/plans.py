@@ -147,7 +147,8 @@ def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
     from hsmctl.sync.removal_check import RemovalCheck
 
     plan = connection.use(ReachCheck).add_reach_check(plan, waivers)
-    return connection.use(RemovalCheck).add_last_copy_check(plan, waivers)
+    plan = connection.use(RemovalCheck).add_last_copy_check(plan, waivers)
+    return replace(plan, made_at=connection.clock.now())  # a long listing must not use up the time to confirm it
 
 
 def end_if_parked(session: Session, cluster: Cluster) -> None:

@@ -39,6 +39,8 @@ Reader = Callable[[Precondition, StepResults], Precondition]
 
 _PAUSE_SECONDS = 5.0
 _CHECKS_VALID = timedelta(minutes=5)
+_CHECKS_REPEATED = timedelta(minutes=4)
+"""The age at which a check is repeated before the step, so that it is still valid during the step."""
 _MOST_CHECKS = 3
 """How often the safety checks of a step are run, if one of them waits until the others are out of date."""
 
@@ -173,10 +175,12 @@ class OperationRun:
             for precondition in record.step.preconditions:
                 if WAITS_FOR in precondition.inputs:
                     yield StepProgress(record.number, f"waiting for {precondition.inputs[WAITS_FOR]}", timedelta())
+            check_times: dict[int, datetime] = {}
             for _ in range(_MOST_CHECKS):
-                checked_at = self.clock.now()
-                before = self._prepare(record, runner, results)
-                if not runner.fresh_checks or self.clock.now() - checked_at < _CHECKS_VALID:
+                began = self.clock.now()
+                before = self._prepare(record, runner, results, check_times)
+                checked_at = min((began, *check_times.values()))
+                if not runner.fresh_checks or self.clock.now() - checked_at < _CHECKS_REPEATED:
                     break
             number = record.number
             self._record("step-started", number=number, action=record.step.action, before=before)
@@ -262,18 +266,29 @@ class OperationRun:
             ),
         )
 
-    def _prepare(self, record: StepRecord, runner: Runner, results: StepResults) -> StepResults:
-        """Check all preconditions again, refuse the step if one is not met, and return what to store at its start."""
+    def _prepare(
+        self, record: StepRecord, runner: Runner, results: StepResults, check_times: dict[int, datetime]
+    ) -> StepResults:
+        """Check the preconditions again, refuse the step if one is not met, and return what to store at its start.
+
+        `check_times` has, by position, when each precondition was last checked; recent ones are skipped. The readers
+        share what they read, so a check counts from the start of the round. Its own duration is not held against it,
+        because thousands of keys take longer to list than a check is valid.
+        """
         step = record.step
+        began = self.clock.now()
         preconditions = step.preconditions
         if step.effect is not Effect.WAIT:
             preconditions = (*self.operation.plan.preconditions, *preconditions)
         try:
             self._check_state(step, results.get("cluster_id"))
             with self.playbook.look() as readers:
-                for precondition in preconditions:
-                    if precondition.key:
+                for position, precondition in enumerate(preconditions):
+                    is_recent = position in check_times and began - check_times[position] < _CHECKS_REPEATED
+                    if precondition.key and not is_recent:
+                        started = self.clock.monotonic()  # it stands still while this machine sleeps
                         _check_again(precondition, readers[precondition.key](precondition, results))
+                        check_times[position] = began + timedelta(seconds=self.clock.monotonic() - started)
             if runner.before:
                 return runner.before(step, results)
         except HsmctlError as error:

@@ -75,6 +75,32 @@ def test_a_step_is_not_sent_once_its_checks_are_older_than_five_minutes(engine):
     assert engine.done == ["change"]
 
 
+def apply_with_checks(engine, **seconds_by_check):
+    """Apply a step whose checks take so long; return the checks in the order in which they ran."""
+    ran = []
+
+    def read(precondition, _):
+        ran.append(precondition.key)
+        engine.world.clock.sleep(seconds_by_check[precondition.key])
+        return precondition
+
+    engine.playbook = replace(engine.playbook, readers=dict.fromkeys(seconds_by_check, read))
+    checks = tuple(Precondition(what=name, holds=True, key=name) for name in seconds_by_check)
+    engine.apply(replace(DESTROY, preconditions=checks))
+    return ran
+
+
+def test_the_other_checks_are_repeated_after_one_that_takes_longer_than_they_are_valid(engine):
+    assert apply_with_checks(engine, holds=1, keys=900, counts=1) == ["holds", "keys", "counts", "holds", "counts"]
+    assert engine.done == ["destroy"]
+
+
+def test_a_step_is_not_sent_if_two_checks_keep_outdating_each_other(engine):
+    with pytest.raises(Unreachable, match="out of date"):
+        apply_with_checks(engine, keys=900, counts=900)
+    assert engine.done == []
+
+
 def test_a_plan_of_another_account_does_not_run(engine):
     with pytest.raises(Denied, match="planned for account 444455556666"):
         engine.apply(DESTROY, account="444455556666")

@@ -43,6 +43,13 @@ def test_a_check_reads_every_key_with_tripled_delays(world, line):
     assert world.clock.monotonic() > 3 * 0.015 * KEY_COUNT
 
 
+def test_an_hsm_is_replaced_although_listing_the_keys_takes_longer_than_a_check_is_valid(world):
+    world.factor = 6
+    world.let_new_hsms_join()
+    ran = world.run("hsm", "replace", HSMS[0], "--confirm", HSMS[0][-6:])
+    assert ran.code == ExitCode.OK, ran.out + ran.err
+
+
 def test_timeout_outlasts_any_silence(world):
     world.factor = 11  # 167 s for each page of cloudhsm-cli
     line = f"hsm replace {HSMS[0]} --dry-run".split()

@@ -138,6 +138,20 @@ class SlowWorld(ScheduledWorld):
             self, *words, context=self.context, folder=self.folder, age=lambda: self.clock.monotonic() - began
         )
 
+    def let_new_hsms_join(self):
+        """From now on, a new HSM has all keys and users at once, and the client host connects to it."""
+        create_hsm = self.plane.create_hsm
+
+        def create_and_join(*arguments):
+            hsm = create_hsm(*arguments)
+            old = self.consoles.cluster
+            self.consoles.cluster = MemoryCluster((*old.hsms, hsm.hsm_id), (*old.addresses, hsm.address))
+            self.consoles.cluster.keys = old.keys
+            self.estate.keys[hsm.hsm_id] = self.estate.keys[HSMS[0]]
+            return hsm
+
+        self.plane.create_hsm = create_and_join
+
     def lose_key(self, position=0):
         keys = list(self.consoles.cluster.keys)
         keys[position] = replace(keys[position], coverage="inconsistent")
