@@ -242,12 +242,16 @@ class ClientChecks(Service):
         """Return a finding for each component without a certificate that the cluster needs and accepts."""
         policies = self.use(MtlsPolicies)
         policy = policies.current(cluster)
-        if policy is None or not policy.anchors:
+        if policy is None:  # no host connects, so only a certificate's own faults are known
+            all_problems = policies.trust(state, cluster.cluster_id, None).problems
+            problems = {component: why for component, why in all_problems.items() if why != NO_CERTIFICATE}
+        elif policy.anchors:
+            problems = dict(policies.trust(state, cluster.cluster_id, policy.anchors).problems)
+        else:
             return []
-        problems = policies.trust(state, cluster.cluster_id, policy.anchors).problems
-        if not problems:
-            return []
-        is_enforced = policies.with_enforcement(cluster, policy).is_enforced
+        is_enforced = None
+        if policy and problems:
+            is_enforced = policies.with_enforcement(cluster, policy).is_enforced
         level = FindingLevel.BAD if is_enforced or not is_connected else FindingLevel.WARN
         findings = []
         for component, problem in problems.items():

@@ -1,7 +1,7 @@
 """The guard of mutual TLS: would each client host still connect after a change?
 
 It is asked before mTLS is enforced, a trust anchor is removed or a certificate is configured, and before a host joins
-a cluster or a backup is restored. A host that would be cut off refuses the change; one in doubt is named.
+a cluster or a backup is restored. A host that would be cut off refuses the change, and one in doubt is named.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ class MtlsGuard(Service):
     def check_policy(
         self, cluster: Cluster, afterwards: MtlsPolicy, before: MtlsPolicy | None = None
     ) -> tuple[Precondition, ...]:
-        """Check every registered host against a new policy; one that the policy `before` rejects too loses nothing."""
+        """Check every registered host against a new policy; one that the policy `before` rejects too loses nothing.
+
+        A host that fails to answer refuses the change. One that hsmctl can never log in to is only named.
+        """
         policies = self.use(MtlsPolicies)
 
         def judge(host: str) -> HostTrust:
@@ -54,10 +57,14 @@ class MtlsGuard(Service):
             else:
                 trusts.append(outcome.value)
         without_login = [entry.name for entry in self.connection.context_of(cluster).clients if entry.name not in hosts]
-        trusts += [HostTrust(host=host, unread="hsmctl has no login there") for host in without_login]
-        if any(trust.problems for trust in trusts):
+        if without_login or any(trust.problems or trust.unread for trust in trusts):
             afterwards = policies.with_enforcement(cluster, afterwards)
-        return tuple(map(waivable, _preconditions(trusts, afterwards)))
+        checks = _preconditions(trusts, afterwards)
+        if afterwards.is_enforced is not False:  # a host that is down now would be cut off when it returns
+            fix = "find out why it cannot be read: " + Command("client check", cluster=cluster.cluster_id)
+            checks = tuple(replace(check, holds=False, fix=fix) if check.unknown else check for check in checks)
+        unreadable = [HostTrust(host=host, unread="hsmctl has no login there") for host in without_login]
+        return (*map(waivable, checks), *_preconditions(unreadable, afterwards))
 
     def check_host(self, cluster: Cluster, state: ClientState, new_path: str = "") -> tuple[Precondition, ...]:
         """Check a host that joins a cluster, or that gets the certificate at `new_path` on the host."""
@@ -65,13 +72,15 @@ class MtlsGuard(Service):
             return ()
         policies = self.use(MtlsPolicies)
         policy = policies.current(cluster)
-        if policy is None and new_path:
-            return _preconditions([HostTrust(host=state.host, unread="no host could read the trust anchors")], None)
-        if policy is None or not policy.anchors:
+        if policy and policy.anchors:
+            trust = policies.trust(state, cluster.cluster_id, policy.anchors, new_path)
+            if trust.problems:
+                policy = policies.with_enforcement(cluster, policy)
+        elif policy is None and new_path:
+            trust = policies.trust(state, cluster.cluster_id, None, new_path)
+            trust = replace(trust, unread=trust.unread or "no host could read the trust anchors")
+        else:
             return ()
-        trust = policies.trust(state, cluster.cluster_id, policy.anchors, new_path)
-        if trust.problems:
-            policy = policies.with_enforcement(cluster, policy)
         checks = _preconditions([trust], policy)
         if not new_path:
             return checks

@@ -75,10 +75,12 @@ class MtlsPolicies(Service):
             return _after(None, earlier_changes)
         return _before(self.with_enforcement(originals[0], today), later_changes, earlier_changes)
 
-    def trust(self, state: ClientState, cluster_id: str, anchors: Sequence[str], new_path: str = "") -> HostTrust:
+    def trust(
+        self, state: ClientState, cluster_id: str, anchors: Sequence[str] | None, new_path: str = ""
+    ) -> HostTrust:
         """Judge the certificate of every component of a host, because each has its own configuration.
 
-        `new_path` is a certificate on the host that replaces them all.
+        `anchors` is None if they are not known. `new_path` is a certificate on the host that replaces all others.
         """
         from hsmctl.access.io.client_certificate import ClientCertificates  # loads cryptography
 

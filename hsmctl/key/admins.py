@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import section_if_needed
+from hsmctl.base.command import change_commands
 from hsmctl.base.errors import Conflict, Denied, MfaRequired, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.settings.hints import FILE
@@ -138,8 +139,8 @@ class Admins(Service):
         except (Conflict, Denied) as error:
             fix = error.hint
             other_admins = [other.name for other in users if other.role == Role.ADMIN and other.healthy]
-            if other_admins:
-                fix += f", or any other change, with --admin {other_admins[0]}"
+            if isinstance(error, Denied) and other_admins:  # the fix is an unlock or a repair, by somebody else
+                fix = change_commands(fix, lambda command: command.changed(options={"--admin": other_admins[0]}))
             return (replace(obstacle, why=f"{error.what}: {error.why}", fix=fix),)
         if not user.mfa:
             return ()

@@ -28,6 +28,8 @@ def set_attributes(situation: Situation) -> Layout:
     uses = possible_uses(key.key_type, key.identity.object_class)
     changes = [f"{name}=false" for name in (*uses, "extractable") if name in key.attributes]
     changes += [f"{use}=true" for use in uses if use not in key.attributes]
+    if "wrap" in key.attributes:
+        changes.append("trusted=false" if "trusted" in key.attributes else "trusted=true")
     attributes = replace(form["attributes"], picks=tuple(map(Pick, changes)), takes_new=True)
     pair = replace(form["pair"], hidden=len(chosen_rows(situation)[0].halves) == 1)
     fields = with_the_rest(situation, attributes, pair)

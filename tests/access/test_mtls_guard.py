@@ -79,12 +79,18 @@ def test_enforcing_is_refused_for_a_third_host_without_a_certificate(world):
     assert world.run(*ENFORCE, "--allow-unreachable", "it is retired").code == ExitCode.OK
 
 
-def test_enforcing_names_the_hosts_that_cannot_be_read(world):
+def test_enforcing_is_refused_while_a_host_does_not_answer(world):
     world.clients.errors["app3"] = Unreachable("app3", "timed out")
+    ran = world.run(*ENFORCE)
+    assert ran.code == ExitCode.CONFLICT
+    assert "app3: timed out" in ran.out
+    assert world.run(*ENFORCE, "--allow-unreachable", "it is retired").code == ExitCode.OK
+
+
+def test_enforcing_names_the_hosts_without_a_login(world):
     world.context = replace(world.context, clients=(ClientEntry(name="web1", source="10.0.0.9"),))
     ran = world.run(*ENFORCE)
     assert ran.code == ExitCode.OK
-    assert "app3: timed out" in ran.out
     assert "web1: hsmctl has no login there" in ran.out
 
 
@@ -132,6 +138,14 @@ def test_a_certificate_can_be_renewed_when_no_host_connects(world):
     ran = world.run(*CONFIGURE)
     assert ran.code == ExitCode.OK
     assert "no host could read the trust anchors" in ran.out
+
+
+def test_an_expired_certificate_is_named_and_refused_when_no_host_connects(world):
+    world.cluster.down = dict.fromkeys(HOSTS, Unreachable("cloudhsm-cli", "HSM is disconnected"))
+    expired = OLD_CA.below("app", NOW, ca=False, days=(-30, -1)).pem
+    world.clients.files = dict.fromkeys(world.clients.files, expired)
+    assert "cannot connect: its client certificate expired" in " ".join(world.run("client", "check").out.split())
+    assert world.run(*CONFIGURE).code == ExitCode.CONFLICT
 
 
 @pytest.mark.parametrize(("enforced", "code"), [("cluster", ExitCode.CONFLICT), ("none", ExitCode.OK)])

@@ -472,9 +472,7 @@ def test_bad_facts_break_their_rule_and_name_a_next_step(rule: str) -> None:
     assert all(each.fix for each in found[rule].observations if each.outcome is PostureOutcome.BROKEN)
 
 
-@pytest.mark.parametrize(
-    "name", [each.name for each in fields(ClusterFacts) if each.name not in ("cluster", "account", "at")]
-)
+@pytest.mark.parametrize("name", [fact.name for fact in fields(ClusterFacts) if fact.type.startswith("Outcome")])
 def test_what_could_not_be_read_about_a_cluster_is_unknown(name: str) -> None:
     denied: dict[str, Any] = {name: Failed(Denied("iam:X denied", "no policy", "have it allowed"))}
     found = results(denied)

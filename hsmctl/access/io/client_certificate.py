@@ -76,14 +76,19 @@ class ClientCertificates:
                 "issue a new certificate",
             )
 
-    def rejection(self, certificate: str, anchors: Sequence[str], now: datetime) -> str:
-        """Return why an HSM with these trust anchors would reject a client's certificate file, or else nothing."""
+    def rejection(self, certificate: str, anchors: Sequence[str] | None, now: datetime) -> str:
+        """Return why an HSM with these trust anchors would reject a client's certificate file, or else nothing.
+
+        If the anchors are not known, only the certificate itself is judged.
+        """
         try:
             leaf = _parse(certificate, "client certificate")
         except UsageError:
             return "its client certificate is not in PEM"
         if leaf.not_valid_after_utc < now:
             return f"its client certificate expired on {leaf.not_valid_after_utc:%Y-%m-%d}"
+        if anchors is None:
+            return ""
         anchor = _anchor_of(certificate, anchors)
         if anchor is None:
             return f"no trust anchor vouches for its client certificate, issued by {leaf.issuer.rfc4514_string()}"

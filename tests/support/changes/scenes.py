@@ -25,7 +25,7 @@ from support.key.key_token import HeldTokens
 from support.recovery.drill_world import BACKUP, TEMPORARY, Crash, DrillWorld
 from support.state.remembered import keep, said
 from support.state.team_world import TeamWorld
-from support.world import CLUSTER, HSMS, NOW, FakeGrounds, World
+from support.world import CLUSTER, HSMS, NOW, FakeGrounds, World, customer_ca
 from support.world_faults import healthy
 
 from hsmctl.aws.cluster import BackupState
@@ -354,6 +354,11 @@ def certificates_on_hosts(world: World) -> None:
     world.consoles.cluster.anchors["0x01"] = (_clients_ca().pem, set(HSMS))
     world.consoles.cluster.client_certificate = "/client.pem"
     world.clients.certificates = dict.fromkeys(HOSTS, _client_certificate())
+    world.clients.shown = dict.fromkeys(HOSTS, "/client.pem")
+
+
+def second_anchor(world: World) -> None:
+    world.consoles.cluster.anchors["0x02"] = (customer_ca(), set(HSMS))
 
 
 def enforced(world: World) -> None:
@@ -541,6 +546,7 @@ SCENES = (
     Scene("key disable data", (QUORUM,), refusal="approval"),
     Scene("key enable data", ("key disable data",)),
     Scene(f"key set data extractable=false {END}"),
+    Scene(f"key set kek trusted=true {END}"),
     Scene("key rename data new"),
     Scene(DELETE_KEY, ("key disable data", eight_days)),
     Scene(f"{DELETE_KEY} --now test", world=lab),
@@ -573,6 +579,7 @@ SCENES = (
     Scene("mtls register anchor.pem"),
     Scene(f"mtls deregister 0x01 {END}", (certificates_on_hosts,)),
     Scene(f"mtls deregister 0x01 {END}", (certificates_on_hosts, enforced), refusal="only trust anchor"),
+    Scene(f"mtls deregister 0x01 {END}", (certificates_on_hosts, second_anchor, enforced), refusal="not connect"),
     Scene(f"mtls enforce --allow-sources test {END}", (certificates_on_hosts,)),
     Scene(ENFORCE, (certificates_on_hosts,), refusal="may reach"),
     Scene(f"mtls enforce --allow-sources test {END}", (certificates_on_hosts, key_store), refusal="key store"),
@@ -613,6 +620,7 @@ SCENES = (
     Scene(f"user repair bob {END}", (_user("bob", HSMS[:1]),)),
     Scene(f"user replicate bob {END}", (_user("bob", HSMS[:1]),)),
     Scene(f"user mfa enrol admin --key rsa.pem {END}"),
+    Scene(f"user mfa enrol admin --key rsa.pem {END}", (_user("admin", quorum=True),)),
     Scene(f"user mfa remove b {END}", (_user("b", role="admin", mfa=True),)),
 )
 
