@@ -67,6 +67,7 @@ class ScratchLab:
         self.folder, self.home = folder, folder / "lab"
         self.env = {"HSMCTL_LAB_HOME": str(self.home), "HSMCTL_STATE_HOME": f"{folder}/state", "HSMCTL_CONTEXT": "lab"}
         self.clusters: list[str] = []
+        self.slow_factor = "0"
 
     def up(self, **options: int | str) -> Cost:
         """The cost of `lab up`, with the memory of all HSMs."""
@@ -92,7 +93,8 @@ class ScratchLab:
 
     def slow_down(self, factor: str) -> None:
         """Give the lab the delays of a slow account, multiplied by a factor."""
-        self.output("lab", "up", "--slow-factor", factor)
+        self.run("lab", "up", "--slow-factor", factor)
+        self.slow_factor = factor
 
     def fresh_runner(self) -> dict[str, str]:
         """The environment of a machine that has the configuration, but an empty home and no state."""

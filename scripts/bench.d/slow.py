@@ -39,11 +39,13 @@ class Result(NamedTuple):
 
 def main() -> None:
     factors = sys.argv[1:] or ["1", "3"]
-    with ExitStack() as stack, ThreadPoolExecutor(32) as pool:
+    with ExitStack() as stack:
+        labs = {factor: [stack.enter_context(scratch_lab()) for _ in range(2)] for factor in factors}
+        pool = stack.enter_context(ThreadPoolExecutor(16 * len(factors)))
+        for building in [pool.submit(build, lab, factor) for factor in factors for lab in labs[factor]]:
+            building.result()
         running = {}
-        for factor in factors:
-            read_lab = slow_lab(stack, factor)
-            changed_lab = slow_lab(stack, factor)
+        for factor, (read_lab, changed_lab) in labs.items():
             running[factor] = [pool.submit(job) for job in (*readers(read_lab), partial(change, changed_lab))]
         results = {factor: [result for job in jobs for result in job.result()] for factor, jobs in running.items()}
     for factor, of_factor in results.items():
@@ -53,14 +55,12 @@ def main() -> None:
     sys.exit(any(result.failure for of_factor in results.values() for result in of_factor))
 
 
-def slow_lab(stack: ExitStack, factor: str) -> ScratchLab:
-    lab = stack.enter_context(scratch_lab())
+def build(lab: ScratchLab, factor: str) -> None:
     lab.up(hsms=2, seed_keys=SEED_KEYS_FOR_10_000)
     lab.use_ordinary_context()
     # The emulated AWS imports each service at its first request, which is no delay of the profile.
     subprocess.run([HSMCTL, "posture", "check"], env=os.environ | lab.fresh_runner(), capture_output=True, check=False)
     lab.slow_down(factor)
-    return lab
 
 
 def readers(lab: ScratchLab) -> list[Callable[[], list[Result]]]:
@@ -137,7 +137,7 @@ def show_keys(lab: ScratchLab) -> list[Result]:
 
 
 def report(lab: ScratchLab, result: Result) -> Result:
-    print(f"{lab.folder.name}: {result.what}: {result.seconds:.0f} s {result.failure}", file=sys.stderr, flush=True)
+    print(f"x {lab.slow_factor}: {result.what}: {result.seconds:.0f} s {result.failure}", file=sys.stderr, flush=True)
     return result
 
 
