@@ -32,7 +32,7 @@ from hsmctl.host.rules.user import HsmInfo, Role
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key_availability import NEEDED_HSMS, one_hsm_fix, waiting_for, with_likely_cause
 
-_PAGE_OPTIONS = (" --max-items 1000", " --max-items 100", "")
+_PAGE_OPTIONS: tuple[str, ...] = (" --max-items 1000", " --max-items 100", "")
 """The sizes of a page of keys, in the order in which they are tried. AWS documents only the default, which is 10."""
 _ABOUT_PAGES = re.compile(r"max.?items|page", re.IGNORECASE)
 
