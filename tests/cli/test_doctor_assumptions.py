@@ -16,6 +16,7 @@ from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.manual_pages import MANUAL
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.cluster.rules.audit_log import entry
 from hsmctl.host.io.cli_answers import UnknownFormat
 
 
@@ -56,6 +57,28 @@ def test_the_stream_of_certificates_is_expected(world: World, tmp_path: Path, st
     world.audit.logs[stream] = []
     _, says = results(doctor(world, tmp_path, "--assumptions"))["audit-log"]
     assert ("not named after an HSM" in says) == is_foreign
+
+
+def log_entry(world, opcode, fields):
+    usecs = int(world.clock.now().timestamp()) * 1_000_000
+    head = f"Time: x, usecs:{usecs}\nSequence No : 0x1\nOpcode : {opcode} (0x1)\nResponse : 0:HSM Return: SUCCESS"
+    world.audit.logs[HSMS[0]] = [entry(f"{head}\n{fields}")]
+
+
+def test_the_report_names_an_audit_field_that_came_in_place_of_a_known_one(world: World, tmp_path: Path) -> None:
+    log_entry(world, "CN_DELETE_USER", "Subject : alice")
+    ran = doctor(world, tmp_path, "--out", str(tmp_path / "report.json"))
+    report = (tmp_path / "report.json").read_text()
+    (row,) = json.loads(report)["audit_log"]
+    assert ran.code == ExitCode.NO
+    assert row["fields"].endswith("Subject")
+    assert row["hsmctl_finds_no"] == ["user name in User Name or Target User Name"]
+    assert "alice" not in report
+
+
+def test_a_key_pair_with_one_handle_fails(world: World, tmp_path: Path) -> None:
+    log_entry(world, "CN_GENERATE_KEY_PAIR", "Object Handle : 7\nPublic Key Handle : 8")
+    assert "only one readable key handle" in results(doctor(world, tmp_path))["audit-log"][1]
 
 
 def test_a_metric_that_no_hsm_reports_fails(world: World, tmp_path: Path) -> None:

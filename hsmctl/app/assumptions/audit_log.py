@@ -18,6 +18,7 @@ from hsmctl.connection import Connection
 from hsmctl.host.io.cli_answers import BUG_REPORT
 
 OPCODE = r"CN_[A-Z0-9_]{1,40}"
+_NEW_PAIR = "CN_GENERATE_KEY_PAIR"
 _PERIOD = timedelta(days=7)
 _MOST_HSMS = 2
 _MOST_SEARCHES = 4
@@ -58,6 +59,9 @@ class AuditLogAssumptions:
         unreadable = sum(self._read_samples(hsm_id) for hsm_id in hsm_ids[:_MOST_HSMS])
         entries = self.entries
         surprises = sorted({_lack_text(entry) for entry in entries if entry.lacks})
+        pairs = [entry for entry in entries if entry.opcode == _NEW_PAIR and entry.code == SUCCESS]
+        if any(len(entry.handles) == 1 for entry in pairs):
+            surprises.append(f"entries of {_NEW_PAIR} have only one readable key handle")
         if unreadable:
             surprises.append(f"{unreadable:,} of {len(entries) + unreadable:,} entries have an unknown format")
         if surprises:

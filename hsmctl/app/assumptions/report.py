@@ -10,7 +10,7 @@ from hsmctl.app.assumptions.anonymous import HIDDEN, Anonymizer
 from hsmctl.app.assumptions.audit_log import OPCODE
 from hsmctl.app.assumptions.run import Assumptions
 from hsmctl.base.settings import Context
-from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.audit_log import FIELDS_FOR, AuditEntry
 from hsmctl.host.io.cli_transcript import CommandRecord
 from hsmctl.host.rules.answer_shapes import ITEM, OBJECT, MemberPath, Shape, differences, path_text
 
@@ -126,7 +126,7 @@ def _describe_opcodes(entries: Iterable[AuditEntry], anonymizer: Anonymizer) -> 
     for (opcode, fields, lacks), count in sorted(counts.items()):
         row: dict[str, object] = {"opcode": opcode, "entries": count, "fields": fields}
         if lacks:
-            row["hsmctl_finds_no"] = list(lacks)
+            row["hsmctl_finds_no"] = [f"{lack} in {' or '.join(FIELDS_FOR[lack])}" for lack in lacks]
         rows.append(row)
     return rows
 

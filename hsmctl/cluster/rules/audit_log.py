@@ -87,6 +87,12 @@ DESTROY_SESSION_KEY = "CN_DESTROY_OBJECT"
 _ABOUT_A_KEY = frozenset({*CREATES, *COPIES, TOMBSTONE, DESTROY_SESSION_KEY})
 _ABOUT_A_USER = frozenset({LOGIN, "CN_CREATE_USER", "CN_CREATE_CO", "CN_DELETE_USER", "CN_CHANGE_PSWD"})
 _HANDLE_FIELDS = ("Priv/Secret Key Handle", "Key Handle", "Public Key Handle")
+FIELDS_FOR: Mapping[str, tuple[str, ...]] = {
+    "response": ("Response",),
+    "key handle": _HANDLE_FIELDS,
+    "user name": ("User Name", "Target User Name"),
+}
+"""The fields in which `entry` looks for what an entry can lack."""
 
 SESSIONS = frozenset(
     {
