@@ -97,8 +97,9 @@ class KeySearch:
             objects = self._find(template)
             if objects is None:
                 self.list_all()
-                return list(self.keys)
-            matches |= Counter(objects)
+            matches |= Counter(objects or ())
+        if self._has_all:
+            return list(self.keys)
         return list(matches.elements())
 
     def find_identities(self, identities: Iterable[Identity]) -> list[Key]:

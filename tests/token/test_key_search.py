@@ -107,7 +107,9 @@ def test_equal_objects_stay_two():
 
 
 def test_a_name_without_label_and_id_needs_a_listing():
-    assert len(related(Source(SECRETS), "fingerprint:0a").keys) == len(SECRETS)
+    private, _ = OTHER_PAIR
+    source = Source([*SECRETS, private])
+    assert KeySearch(source).find_named([KeyName.parse(f"fingerprint:{private.material.digest.hex()}")]) == [private]
 
 
 def test_many_names_are_looked_up_in_one_listing():
