@@ -127,7 +127,7 @@ class MtlsPolicies(Service):
 
     def _changes(self, cluster_id: str) -> Iterator[_Change]:
         """Yield what the journal has of a cluster's trust anchors and enforcement, oldest first."""
-        for operation in self.connection.operations.all():
+        for operation in self.connection.operations.current():
             if operation.plan.noun != "mtls" or operation.target != cluster_id:
                 continue
             for record in operation.steps:

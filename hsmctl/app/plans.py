@@ -138,7 +138,7 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
         from hsmctl.access.mtls_guard import MtlsGuard
 
         plan = connection.use(MtlsGuard).add_restore_warnings(plan, backup_id)
-    return with_service_warnings(plan, connection.journal.records)
+    return with_service_warnings(plan, connection.journal.summary)
 
 
 def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:

@@ -157,7 +157,7 @@ def _verify_file(state: LocalState) -> JournalVerdict:
         records=journal.summary().record_count,
         machines=(),
         problems=tuple(problems[line] for line in sorted(problems)),
-        accepted=_accepted(journal.records(kinds=[DAMAGE_ACCEPTED])),
+        accepted=_accepted(journal.records()),
     )
 
 

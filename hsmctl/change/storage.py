@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from datetime import datetime
@@ -46,11 +46,10 @@ class Journal(Protocol):
         """What the records say about the present; it costs the same however many there are."""
         ...
 
-    def records(self, since: datetime | None = None, kinds: Collection[str] = ()) -> Iterator[Mapping[str, object]]:
-        """The readable records, oldest first. Without arguments it costs the whole history, so prefer `summary`.
+    def records(self, since: datetime | None = None) -> Iterator[Mapping[str, object]]:
+        """The readable records, oldest first. Without `since` it costs the whole history, so prefer `summary`.
 
-        With `since`, older records may be left out, unless their operation has a later one. With `kinds`, only the
-        records of these kinds are given.
+        With it, older records may be left out, unless their operation has a later one.
         """
         ...
 

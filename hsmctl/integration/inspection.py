@@ -205,7 +205,7 @@ class IntegrationInspection:
         journal = self.connection.journal
         fields = journal_fields(self.one)
         same = {"kind": MASTER_KEY_SEEN, **{name: fields[name] for name in ("integration", "cluster_id", "user")}}
-        records = journal.records(kinds=[MASTER_KEY_SEEN])
+        records = journal.summary().records_of(MASTER_KEY_SEEN)
         noted = (record for record in records if all(record.get(name) == same[name] for name in same))
         seen = {str(record.get("label")): datetime.fromisoformat(str(record["at"])) for record in noted}
         for label in {text(key.label) for key in keys} - seen.keys():

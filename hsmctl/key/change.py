@@ -37,6 +37,7 @@ from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
     DISABLE_INSTEAD,
+    DISABLING_RECORDS,
     QUARANTINE,
     ChangedToken,
     ChangeInputs,
@@ -56,7 +57,7 @@ from hsmctl.key.rules.change_steps import (
     rename_record,
     value_as_text,
 )
-from hsmctl.key.rules.kms_keys import check_no_backing_key, import_warnings
+from hsmctl.key.rules.kms_keys import IMPORT_RECORD, check_no_backing_key, import_warnings
 from hsmctl.key.rules.lint_rules import TRUST_WRAPPING_KEY, Doubt
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.key.rules.restorable import backup_warnings
@@ -144,8 +145,8 @@ class KeyChange(Service):
         preconditions = list(owner_checks(reports, self.connection.login(replica).user.lower()))
         if scope.cluster_id:
             preconditions.append(self._not_on_hold(scope.cluster_id))
-        records = list(self.journal.records())
-        disabled = disabled_keys(records, token.identity)
+        summary = self.journal.summary()
+        disabled = disabled_keys(summary.records_of(*DISABLING_RECORDS), token.identity)
         for key in chosen:
             disable: str = DISABLE_INSTEAD
             if len(chosen) == 1:
@@ -153,7 +154,7 @@ class KeyChange(Service):
             preconditions.append(self._disabled_long_enough(key, name(key), disabled(key), disable, waiver_reason))
         warnings = (
             *self._backup_warnings(scope, keys, chosen),
-            *import_warnings(records, chosen),
+            *import_warnings(summary.records_of(IMPORT_RECORD), chosen),
             _unchanged_halves(
                 other_halves(chosen, keys),
                 "not deleted",
@@ -208,7 +209,7 @@ class KeyChange(Service):
         steps = []
         uri = exact_uris(keys)
         name = plan_names(keys)
-        disabled = disabled_keys(self.journal.records(), token.identity)
+        disabled = disabled_keys(self.journal.summary().records_of(*DISABLING_RECORDS), token.identity)
         was_disabled = [key for key in chosen if disabled(key)]
         never_disabled = set(other_halves(was_disabled, keys))
         for key in chosen:

@@ -67,7 +67,7 @@ class KeyLinter(Service):
         """Return the keys' ages from this machine's records; the journal's are more precise than those of checks."""
         try:
             first_sightings = check_origins(self.connection.history.sighted(replica.cluster_id or replica.name))
-            records = self.journal.records(kinds=ORIGIN_RECORDS)
+            records = self.journal.summary().records_of(*ORIGIN_RECORDS)
             return {**first_sightings, **journal_origins(records, replica.cluster_id, replica_names)}
         except HsmctlError as error:
             return Doubt(f"cannot read this machine's records: {error}", error.hint)

@@ -136,7 +136,7 @@ class TransportKeys(Service):
         # Older records have the token's permanent identity, the oldest its name in the context.
         identities = {replica.name, permanent_identity(replica, token), exact_identity(replica, token)}
         names: dict[str, TransportName] = {}
-        for record in self.journal.records(kinds=["transport-made", "transport-gone"]):
+        for record in self.journal.summary().records_of("transport-made", "transport-gone"):
             if record.get("kind") == "transport-made":
                 if record["place"] in identities and record.get("user") in (None, self.connection.login(replica).user):
                     names[str(record["id"])] = TransportName.of(bytes.fromhex(str(record["id"])))

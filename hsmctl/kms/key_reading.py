@@ -75,7 +75,7 @@ class KmsKeyReader(Service):
     def _imports(self) -> Sequence[Mapping[str, Any]]:
         """They only complete the advice, so a journal that cannot be read counts as empty."""
         try:
-            return list(self.journal.records(kinds=[IMPORT_RECORD]))
+            return list(self.journal.summary().records_of(IMPORT_RECORD))
         except HsmctlError:
             return ()
 

@@ -263,7 +263,7 @@ class Drills(Service):
         return found
 
     def _result_of(self, step: Step) -> DrillResult | None:
-        return drill_results(self.journal.records(kinds=[RECORD])).get(DrillInputs.of(step.inputs).drill)
+        return drill_results(self.journal.summary().records_of(RECORD)).get(DrillInputs.of(step.inputs).drill)
 
     def _find_by_tag(self, step: Step, _: StepResults) -> StepResults | None:
         """Find the cluster by its tag: one that somebody else restored meanwhile must not be taken and deleted."""

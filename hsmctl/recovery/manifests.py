@@ -96,7 +96,7 @@ class Manifests(Service):
             Denied: its key is unknown.
         """
         signed = SignedManifest.read(file, signer)
-        known = (record.get("signer") for record in self.journal.records(kinds=[_RECORD]))
+        known = (record.get("signer") for record in self.journal.summary().records_of(_RECORD))
         if signer is None and signed.signer not in known:
             why = f"its signing key (SHA-256 {signed.signer}) is not in the journal"
             raise Denied(str(file), why, "give the signer's public key: --signer FILE")

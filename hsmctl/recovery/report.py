@@ -76,7 +76,7 @@ class RecoveryReports(Service):
 
     def _drills(self, cluster_id: str) -> list[DrillResult]:
         """Return the cluster's drills, newest first."""
-        every = drill_results(self.journal.records(kinds=[RECORD])).values()
+        every = drill_results(self.journal.summary().records_of(RECORD)).values()
         return sorted((each for each in every if each.cluster_id == cluster_id), key=lambda each: each.at)[::-1]
 
     def _home(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from hsmctl.change.rules.summary import Record
 from hsmctl.state.io.s3_bucket import BucketObject
@@ -13,7 +13,6 @@ from hsmctl.state.rules.chain import (
     digest,
     entry_key,
     entry_number,
-    kind_pattern,
     missing_text,
     parse_entry,
     stamped,
@@ -44,11 +43,10 @@ class EntryCopy:
         for page in self._copy.pages(entry_key(first - 1), entry_key(last)):
             yield {entry_number(key): body for key, body in page.items()}
 
-    def records(self, first: int, last: int, kinds: Collection[str]) -> Iterator[Record]:
-        """Yield the records of these entries; those that have none of `kinds`, if any are given, are skipped."""
-        may_be_wanted = kind_pattern(kinds).search
+    def records(self, first: int, last: int) -> Iterator[Record]:
+        """Yield the records of the entries from `first` to `last`."""
         for page in self.pages(first, last):
-            for entry in filter(None, map(parse_entry, filter(may_be_wanted, page.values()))):
+            for entry in filter(None, map(parse_entry, page.values())):
                 yield from stamped(entry)
 
     def last_digest_of(self, machine: str) -> str | None:

@@ -10,7 +10,7 @@ for their records.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -64,20 +64,19 @@ class EntryLog:
         with self._lock:
             return self._chain.summarizer.summary_with(self._unsent_records())
 
-    def records(self, since: datetime | None = None, kinds: Collection[str] = ()) -> Iterator[Record]:
+    def records(self, since: datetime | None = None) -> Iterator[Record]:
         """The records that `Journal.records` describes, as last read, then the unsent ones.
 
         Raises:
             BucketFailed: the copy lacks older entries, and they cannot be read.
         """
         with self._lock:
-            first = self._chain.summarizer.first_position(since, kinds) if since or kinds else 1
+            first = self._chain.summarizer.first_position(since) if since else 1
             sent_records: Iterable[Record] = ()
             if first is not None:
                 self._read_older(first)
-                sent_records = self._entries.records(first, self._chain.last, kinds)
-            records = itertools.chain(sent_records, self._unsent_records())
-        return (record for record in records if not kinds or record["kind"] in kinds)
+                sent_records = self._entries.records(first, self._chain.last)
+            return itertools.chain(sent_records, self._unsent_records())
 
     def summary_records(self) -> list[Record]:
         """The records of the operations in the summary, then the unsent ones; the bucket is not asked."""

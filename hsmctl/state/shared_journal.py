@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from secrets import token_hex
@@ -63,14 +63,14 @@ class SharedJournal:
         self.refresh()
         return self.log.summary()
 
-    def records(self, since: datetime | None = None, kinds: Collection[str] = ()) -> Iterator[Mapping[str, object]]:
+    def records(self, since: datetime | None = None) -> Iterator[Mapping[str, object]]:
         """The records of all machines in the order in which they arrived; from the copy if the bucket fails."""
         self.refresh()
         try:
-            return self.log.records(since, kinds)
+            return self.log.records(since)
         except BucketFailed as error:
             self.bucket.warn(_OLDER_UNREAD, error)
-        return (record for record in self.log.summary_records() if not kinds or record["kind"] in kinds)
+        return iter(self.log.summary_records())
 
     def damaged(self) -> tuple[int, ...]:
         """None: damage is a warning of `records`, and refuses every change."""

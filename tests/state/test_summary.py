@@ -55,6 +55,7 @@ def kept_ids(records):
         change("old", noun="cluster up"),
         change("old", found={"csr_file": "csr.pem"}),
         change("old", noun="recovery"),
+        change("old", noun="mtls"),
     ],
 )
 def test_an_operation_that_still_matters_is_kept(old_change):
@@ -168,10 +169,14 @@ def test_the_records_of_a_period_begin_with_their_operations(tmp_path):
     assert [operation.operation_id for operation in operations(journal.records(NOW))] == ["long"]
 
 
-def test_records_can_be_chosen_by_kind(path):
-    assert [record["kind"] for record in FileJournal(path, FakeClock()).records(kinds=["step-done"])] == [
-        "step-done"
-    ] * 101
+def test_the_records_about_keys_are_all_kept_in_their_order(tmp_path):
+    kinds = ("key-deleted", "key-renamed", "key-wrap")
+    records = [{"v": 1, "kind": kinds[number % 3], "at": NOW.isoformat(), "id": number} for number in range(900)]
+    write_journal(tmp_path / "journal.jsonl", records).summary()
+    summary = FileJournal(tmp_path / "journal.jsonl", FakeClock()).summary()
+    assert list(summary.records_of("key-deleted")) == records[::3]
+    with pytest.raises(ValueError, match="key-wrap"):
+        summary.records_of("key-wrap")
 
 
 def test_the_screens_list_the_last_days_of_a_long_journal_and_what_is_open(tmp_path):
@@ -201,7 +206,8 @@ def write_entries(bucket, records, machine="colleague"):
 def fetched(team, run):
     """Gives the team a hold, an old open operation, a history and its summary; lists the entries read after that."""
     run("desk", *HOLD)
-    write_entries(team.bucket, [*change("old", ending=""), *routine(20, NOW - timedelta(days=90))])
+    key_record = {"kind": "key-generated", "at": NOW.isoformat(), "label": ""}
+    write_entries(team.bucket, [key_record, *change("old", ending=""), *routine(20, NOW - timedelta(days=90))])
     run("desk", "team", "status")
     keys = []
     get = team.bucket.get
@@ -215,9 +221,9 @@ def fetched(team, run):
     return keys
 
 
-@pytest.mark.parametrize("command", ["status", "sync check", "operation list", "sync hold list", "cluster list"])
+@pytest.mark.parametrize("command", ["status", "sync check", "operation list", "sync hold list", "key lint"])
 def test_a_fresh_machine_reads_one_entry(fetched, run, command):
-    assert run("runner", *command.split()).code in (ExitCode.OK, ExitCode.NO)
+    assert run("runner", *command.split()).code in (ExitCode.OK, ExitCode.NO, ExitCode.PARTIAL)
     assert len(fetched) <= 1
 
 
@@ -337,7 +343,7 @@ def test_an_entry_whose_answer_was_lost_is_not_sent_again_after_many_others(team
     team.bucket.recover()
     write_entries(team.bucket, routine(20))
     machine("desk").holds.of(CLUSTER)
-    assert len(list(machine("desk").journal.records(kinds=["key-deleted"]))) == 1
+    assert len(list(machine("desk").journal.summary().records_of("key-deleted"))) == 1
 
 
 def test_the_releases_of_old_holds_are_forgotten(team, machine, run):

@@ -144,10 +144,9 @@ class MemoryJournal:
     def summary(self) -> Summary:
         return summarize(self.records())
 
-    def records(self, since=None, kinds=()) -> Iterator[Mapping[str, object]]:
+    def records(self, since=None) -> Iterator[Mapping[str, object]]:
         """The records as JSON values with a time, as if they had been read from a file."""
-        wanted = [record for record in self.written if not kinds or record["kind"] in kinds]
-        return iter([{"at": NOW.isoformat(), **plain(record)} for record in wanted])
+        return iter([{"at": NOW.isoformat(), **plain(record)} for record in self.written])
 
 
 class SilentNetwork:

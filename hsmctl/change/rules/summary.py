@@ -2,7 +2,7 @@
 
 It has every open operation, and of the closed ones the newest for each question that commands ask, such as which HSMs
 were ordered for a cluster. So a rule gives the same answer for the summary as for the whole journal. To ask a new
-question, add it to `_topics` or `_add_single` and raise `FORMAT`; stored summaries are then made again.
+question, add it to `_topics`, `_add_single` or `LASTING_KINDS`, and raise `FORMAT`, which renews stored summaries.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from datetime import date, datetime, timedelta
 from typing import Any, NamedTuple
 
 from hsmctl.change.rules.operation import Operation, OperationState, StepState, apply_record
+from hsmctl.change.rules.packed_records import LASTING_KINDS, PackedRecords
 
 FORMAT = 1
 Record = Mapping[str, Any]
@@ -24,6 +25,7 @@ _DRILL_NOUN = "recovery"
 _DRILL_FIELDS = ("cluster_id", "backup_id", "backup_at", "at", "verdict", "says")
 _MOST_ORDERS = 32
 """More than the HSMs that a cluster can have, so that a repair which replaces each of them is known to its end."""
+_MOST_MTLS_CHANGES = 100
 _MOST_RECENT = 10
 _MOST_RECENT_STEPS = 50
 """A longer operation, such as the deletion of many keys, is not kept merely because it is recent."""
@@ -45,6 +47,13 @@ class Summary:
     """The days on which the journal has records, in order."""
     record_count: int
     """How many records the whole journal has."""
+    lasting: PackedRecords
+
+    def records_of(self, *kinds: str) -> Iterator[Record]:
+        """Return all records of these kinds, oldest first; each must be one of `LASTING_KINDS`."""
+        if not LASTING_KINDS.issuperset(kinds):
+            raise ValueError(f"a summary does not keep all of {kinds}")
+        return self.lasting.of_kinds(kinds)
 
 
 class _Topic(NamedTuple):
@@ -72,12 +81,11 @@ class Summarizer:
         self._single_records: dict[str, Record] = {}
         self._addresses: dict[tuple[str, str], None] = {}
         self._positions_by_day: dict[str, int] = {}
-        self._positions_by_kind: dict[str, int] = {}
+        self._lasting = PackedRecords()
 
     def add(self, position: int, record: Record) -> None:
         """Take in the next record. One that is garbled counts for as much as can be read of it."""
         self._record_count += 1
-        self._positions_by_kind.setdefault(str(record["kind"]), position)
         operation_id = record.get("operation")
         day = str(datetime.fromisoformat(record["at"]).date())
         first_needed = self._start_positions.get(str(operation_id), position)
@@ -96,6 +104,7 @@ class Summarizer:
             addresses=tuple(self._addresses),
             days=tuple(sorted(self._positions_by_day)),
             record_count=self._record_count,
+            lasting=self._lasting,
         )
 
     def summary_with(self, records: Collection[Record]) -> Summary:
@@ -111,14 +120,10 @@ class Summarizer:
         """Return the records of the summary's operations."""
         return [record for records in self._records_by_operation.values() for record in records]
 
-    def first_position(self, since: datetime | None, kinds: Collection[str]) -> int | None:
-        """Return where to begin reading for the arguments of `Journal.records`; None if there is no such record."""
-        first_day = "" if since is None else str(max(since.date(), date.min + _DAY_SLACK) - _DAY_SLACK)
-        day_positions = [position for day, position in self._positions_by_day.items() if day >= first_day]
-        kind_positions = [position for kind, position in self._positions_by_kind.items() if kind in kinds or not kinds]
-        if day_positions and kind_positions:
-            return max(min(day_positions), min(kind_positions))
-        return None
+    def first_position(self, since: datetime) -> int | None:
+        """Return where the records since a time and their operations begin; None if there are none."""
+        first_day = str(max(since.date(), date.min + _DAY_SLACK) - _DAY_SLACK)
+        return min((position for day, position in self._positions_by_day.items() if day >= first_day), default=None)
 
     def stored(self) -> dict[str, Any]:
         """Return the state as values for JSON."""
@@ -130,7 +135,8 @@ class Summarizer:
             "records": self._single_records,
             "addresses": list(self._addresses),
             "days": self._positions_by_day,
-            "kinds": self._positions_by_kind,
+            "blocks": self._lasting.blocks,
+            "lasting": self._lasting.newest,
         }
 
     @classmethod
@@ -147,7 +153,7 @@ class Summarizer:
         summarizer._single_records = dict(stored["records"])
         summarizer._addresses = dict.fromkeys((cluster_id, address) for cluster_id, address in stored["addresses"])
         summarizer._positions_by_day = dict(stored["days"])
-        summarizer._positions_by_kind = dict(stored["kinds"])
+        summarizer._lasting = PackedRecords(tuple(stored["blocks"]), tuple(stored["lasting"]))
         return summarizer
 
     def _add_to_operation(self, operation_id: str, position: int, record: Record) -> None:
@@ -204,6 +210,8 @@ class Summarizer:
 
     def _add_single(self, record: Record) -> None:
         """Take in a record that belongs to no operation."""
+        if record["kind"] in LASTING_KINDS:
+            self._lasting = self._lasting.with_record(record)
         match record["kind"]:
             case "hold-set":
                 self._single_records[f"hold {record.get('cluster')}"] = record
@@ -240,6 +248,8 @@ def _topics(operation: Operation) -> Iterator[_Topic]:
         yield _Topic(target, "cluster up")
     if operation.state is OperationState.FINISHED and "csr_file" in operation.found:
         yield _Topic(target, "pause for an offline CA")
+    if operation.plan.noun == "mtls" and operation.changed:  # also of a deleted cluster, whose backups have its anchors
+        yield _Topic("", f"mutual TLS of {target}", _MOST_MTLS_CHANGES)
     for record in operation.steps:
         step = record.step
         if step.action == "create-hsm" and record.changed:

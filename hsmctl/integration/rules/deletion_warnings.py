@@ -8,6 +8,7 @@ from typing import Any
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.summary import Summary
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.integration.rules.integration import Integration, Product
@@ -40,10 +41,10 @@ def journal_fields(integration: Integration) -> dict[str, object]:
     }
 
 
-def with_service_warnings(plan: Plan, read_records: Callable[..., Iterable[_Record]]) -> Plan:
-    """The plan with a warning for each service that it can stop; `read_records` is `Journal.records`."""
+def with_service_warnings(plan: Plan, read_summary: Callable[[], Summary]) -> Plan:
+    """The plan with a warning for each service that it can stop."""
     steps = [step for step in plan.steps if step.action in _RISKY]
-    used = _in_use(read_records(kinds=(APPLIED, REMOVED, MASTER_KEY_SEEN))) if steps else []
+    used = _in_use(read_summary().records_of(APPLIED, REMOVED, MASTER_KEY_SEEN)) if steps else []
     found = (warning for step in steps for warning in _warnings(plan, step, used))
     return replace(plan, warnings=(*plan.warnings, *dict.fromkeys(found)))
 

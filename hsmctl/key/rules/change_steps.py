@@ -246,6 +246,10 @@ def rename_record(key: Key, wanted: Mapping[str, object]) -> dict[str, str]:
     return {**key_inputs(key), **{f"to_{name}": value for name, value in key_inputs(after).items()}}
 
 
+DISABLING_RECORDS = ("key-disabled", "key-enabled", "key-renamed")
+"""The kinds of records that `disabled_keys` reads."""
+
+
 def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[[Key], Disabled | None]:
     """Return a function that says when a key was disabled on this token and the uses it had; renames are followed.
 

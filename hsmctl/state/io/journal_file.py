@@ -26,7 +26,6 @@ from hsmctl.base.stored_commands import store_advice
 from hsmctl.change.rules.summary import Summary
 from hsmctl.state.io.journal_lines import DAMAGE_ACCEPTED, VERSION, line_digest, open_journal, parse_line
 from hsmctl.state.io.journal_summary_file import JournalSummaryFile
-from hsmctl.state.rules.chain import kind_pattern
 
 _Line = bytes
 
@@ -69,18 +68,16 @@ class FileJournal:
         """Have the summary and the damage found again in all records."""
         self._summary.discard()
 
-    def records(self, since: datetime | None = None, kinds: Collection[str] = ()) -> Iterator[Mapping[str, object]]:
+    def records(self, since: datetime | None = None) -> Iterator[Mapping[str, object]]:
         """The records that `Journal.records` describes; incomplete and damaged lines are left out.
 
         Raises:
             Conflict: a record was written by a newer hsmctl.
         """
-        offset = self._summary.first_offset(since, kinds) if since or kinds else 0
-        may_be_wanted = kind_pattern(kinds).search
-        for line in filter(may_be_wanted, self._lines(offset)):
-            record = parse_line(line, self.path)
-            if record is not None and (not kinds or record["kind"] in kinds):
-                yield record
+        offset = self._summary.first_offset(since) if since else 0
+        with open_journal(self.path) as stream:
+            stream.seek(offset)
+            yield from filter(None, (parse_line(line, self.path) for line in stream))
 
     def size(self) -> int:
         """The bytes written so far."""
@@ -111,11 +108,6 @@ class FileJournal:
         """The numbers, from 1, of lines whose stored hash does not match the line before them."""
         _, damage = self._summary.read()
         return tuple(damage.broken)
-
-    def _lines(self, offset: int) -> Iterator[_Line]:
-        with open_journal(self.path) as stream:
-            stream.seek(offset)
-            yield from stream
 
     @contextmanager
     def _locked(self) -> Iterator[int]:

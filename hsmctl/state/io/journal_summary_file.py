@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 import zlib
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -80,11 +80,11 @@ class JournalSummaryFile:
                 damage.unreadable.append(1)
             return progress.summarizer.summary_with(last_records), damage
 
-    def first_offset(self, since: datetime | None, kinds: Collection[str]) -> int:
-        """Return the byte at which to begin reading for the arguments of `Journal.records`."""
+    def first_offset(self, since: datetime) -> int:
+        """Return the byte at which the records since a time and their operations begin."""
         with self._lock:
             progress, _ = self._catch_up()
-            offset = progress.summarizer.first_position(since, kinds)
+            offset = progress.summarizer.first_position(since)
             return progress.size if offset is None else offset
 
     def discard(self) -> None:

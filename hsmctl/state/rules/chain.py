@@ -236,11 +236,6 @@ def are_linked(bodies: Sequence[bytes]) -> bool:
     return True
 
 
-def kind_pattern(kinds: Collection[str]) -> re.Pattern[bytes]:
-    """A pattern that is found in all JSON with a record of one of these kinds, and in any if there are none."""
-    return re.compile("|".join(re.escape(f'"{kind}"') for kind in kinds).encode())
-
-
 def stamped(entry: SharedEntry) -> list[Mapping[str, Any]]:
     """The records of an entry, each with the name of its machine."""
     return [{**record, "machine": entry.machine} for record in entry.records]

@@ -24,11 +24,10 @@ class FullJournal(MemoryJournal):
         self._earlier = list(earlier)
         self._read_from = read_from
 
-    def records(self, since=None, kinds=()) -> Iterator[Mapping]:
+    def records(self, since=None) -> Iterator[Mapping]:
         stack = traceback.walk_stack(inspect.currentframe())
         self._read_from.update(f"{frame.f_code.co_filename}:{line}" for frame, line in stack)
-        earlier = [record for record in self._earlier if not kinds or record["kind"] in kinds]
-        return iter([*earlier, *super().records(since, kinds)])
+        return iter([*self._earlier, *super().records()])
 
 
 def reading_lines() -> dict[str, str]:

@@ -1,0 +1,48 @@
+"""The records that stay true however old they are, such as when a key was made.
+
+A summary carries them compressed, so that only the commands that ask for them pay for reading them.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import zlib
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+LASTING_KINDS = frozenset(
+    {
+        *("key-generate", "key-generated", "key-import", "key-imported-into-kms"),
+        *("key-renamed", "key-disabled", "key-enabled", "key-deleted", "transport-made", "transport-gone"),
+        *("integration-applied", "integration-removed", "master-key-seen", "backup-drill", "manifest-signed"),
+    }
+)
+_RECORDS_IN_A_BLOCK = 200
+_LEFT_OUT = ("previous", "pid")
+"""Fields that no reader of these records needs, and that do not compress."""
+
+
+@dataclass(frozen=True, slots=True)
+class PackedRecords:
+    """Records in their order."""
+
+    blocks: tuple[str, ...] = ()
+    """Lists of older records, each as JSON with zlib and Base64."""
+    newest: tuple[Mapping[str, Any], ...] = ()
+
+    def with_record(self, record: Mapping[str, Any]) -> PackedRecords:
+        """Return these records and one more."""
+        newest = (*self.newest, {name: value for name, value in record.items() if name not in _LEFT_OUT})
+        if len(newest) < _RECORDS_IN_A_BLOCK:
+            return PackedRecords(self.blocks, newest)
+        block = base64.b64encode(zlib.compress(json.dumps(newest).encode())).decode()
+        return PackedRecords((*self.blocks, block))
+
+    def of_kinds(self, kinds: Collection[str]) -> Iterator[Mapping[str, Any]]:
+        """Yield the records of these kinds, oldest first."""
+        for block in self.blocks:
+            records = json.loads(zlib.decompress(base64.b64decode(block)))
+            yield from (record for record in records if record["kind"] in kinds)
+        yield from (record for record in self.newest if record["kind"] in kinds)
