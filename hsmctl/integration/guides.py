@@ -17,6 +17,8 @@ from hsmctl.integration.rules.guides import GUIDES, GuideStep, GuideValues, vaul
 from hsmctl.integration.rules.key_checks import cluster_finding
 from hsmctl.integration.service_keys import ServiceKeys, find_replicas, login_of
 from hsmctl.token.rules.key import ObjectClass, text
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.pkcs11_uri import Uri
 
 
 class IntegrationGuides(Service):
@@ -63,7 +65,9 @@ class IntegrationGuides(Service):
     def _keys(self, cluster: Cluster, user: str, password_file: str, labels: Sequence[str]) -> Iterator[Finding]:
         try:
             replicas = find_replicas(self.connection, cluster.cluster_id, "")
-            hsm = ServiceKeys(self.connection, replicas, login_of(self.connection, replicas[0], user, password_file))
+            login = login_of(self.connection, replicas[0], user, password_file)
+            names = tuple(KeyName(text=label, uri=Uri(label=label.encode())) for label in labels)
+            hsm = ServiceKeys(self.connection, replicas, login, names)
             secret = (each for each in hsm.listed if each.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE))
             found = [each for each in secret if text(each.label) in labels]
             yield from hsm.presence(found)

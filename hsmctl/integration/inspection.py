@@ -23,7 +23,7 @@ from hsmctl.integration.rules.host import HostFile, ServiceState
 from hsmctl.integration.rules.host_commands import configuration_tests
 from hsmctl.integration.rules.integration import CERTIFIED, RECORD, SERVERS, Integration, Product, ServiceKey
 from hsmctl.integration.server_configuration import other_sites
-from hsmctl.integration.service_keys import ServiceKeys
+from hsmctl.integration.service_keys import ServiceKeys, name_of
 from hsmctl.integration.surroundings import Surroundings
 from hsmctl.integration.token_environment import known_values, redacted_values
 from hsmctl.token.login import Login
@@ -110,7 +110,10 @@ class IntegrationInspection:
         user, _, password = self._stored_pin.reveal().rstrip("\r\n").partition(":")
         if self.access.login is None and (user != self.one.crypto_user or not password):
             return Denied(self.one.path("pin"), f"it does not have the form {self.one.crypto_user}:PASSWORD")
-        hsm = ServiceKeys(self.connection, self.access.replicas, self.access.login or Login(user, Secret(password)))
+        login = self.access.login or Login(user, Secret(password))
+        # Only the beginning of their labels is known of Oracle's master keys, and a token cannot search for that.
+        names = None if self.one.product is Product.ORACLE else tuple(map(name_of, self.one.keys))
+        hsm = ServiceKeys(self.connection, self.access.replicas, login, names)
         try:
             _ = hsm.readings
         except HsmctlError as error:

@@ -138,7 +138,7 @@ class KeyPlanner:
 
     def _new_or_existing_key(self, integration: Integration, kind: str) -> ServiceKey:
         """Return a new key; or the one that an earlier run created, so that the same command can be repeated."""
-        label = f"{integration.name}-{kind}"
+        label = generated_label(integration, kind)
         if all(identity.label != label.encode() for identity in self.hsm.listed):
             key = ServiceKey(label=label, key_id=secrets.token_hex(8), algorithm=KEY_TYPES[kind])
             self.hsm.check_label(key)
@@ -297,6 +297,11 @@ KEY_STEPS: Mapping[str, Callable[[ServiceKeyStep], StepResults]] = {
     IntegrationAction.ISSUE_CERTIFICATE: ServiceKeyStep.issue,
     IntegrationAction.STORE_CERTIFICATE: ServiceKeyStep.store,
 }
+
+
+def generated_label(integration: Integration, kind: str) -> str:
+    """Return the label of the key that `--generate` creates."""
+    return f"{integration.name}-{kind}"
 
 
 def _service_key(key: Key) -> ServiceKey:

@@ -18,7 +18,13 @@ from hsmctl.connection import Service
 from hsmctl.integration.host_fit import with_library, with_product
 from hsmctl.integration.host_steps import HOST_STEPS, ServiceHostStep
 from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
-from hsmctl.integration.key_steps import KEY_STEPS, KeyPlanner, ServiceCertificateInputs, ServiceKeyStep
+from hsmctl.integration.key_steps import (
+    KEY_STEPS,
+    KeyPlanner,
+    ServiceCertificateInputs,
+    ServiceKeyStep,
+    generated_label,
+)
 from hsmctl.integration.records import IntegrationRecords, records_on
 from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.file_parts import differences, file_changes
@@ -81,7 +87,9 @@ class IntegrationPlans(Service):
             before = next((each for each in present if each.name == options.name), None)
             integration = self._fitted(_wanted(replace(options, host=name), before), options, before, host)
             _check_alone(integration, present)
-            keys = KeyPlanner(self.connection, open_keys(self.connection, integration, options.password_file), options)
+            hsm = open_keys(self.connection, integration, options.password_file)
+            new_labels = (generated_label(integration, kind) for kind in options.generate)
+            keys = KeyPlanner(self.connection, hsm.with_names((*options.keys, *new_labels)), options)
             integration = keys.with_keys(_logged_in(integration, keys.hsm))
             change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
             if options.certificates.csr_folder:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from hashlib import sha256
 from typing import TYPE_CHECKING
@@ -32,6 +32,7 @@ from hsmctl.key.keys import Keys
 from hsmctl.key.labels import KeyLabels
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login
 from hsmctl.token.replicas import missing_setting, no_token_error
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeyKind, KeySpec, ObjectClass, text
@@ -82,7 +83,8 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
 def open_keys(connection: Connection, integration: Integration, password_file: str) -> ServiceKeys:
     """Open an integration's keys. The password of another user than the context's is in the file, or typed."""
     replicas = find_replicas(connection, integration.cluster_id, integration.token)
-    return ServiceKeys(connection, replicas, login_of(connection, replicas[0], integration.crypto_user, password_file))
+    login = login_of(connection, replicas[0], integration.crypto_user, password_file)
+    return ServiceKeys(connection, replicas, login, tuple(map(name_of, integration.keys)))
 
 
 def planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKeys:
@@ -129,6 +131,8 @@ class ServiceKeys:
     connection: Connection
     replicas: tuple[Replica, ...]
     login: Login
+    names: tuple[KeyName, ...] | None
+    """The keys that `readings` searches for, with what belongs to them; None lists all."""
 
     @property
     def pin(self) -> str:
@@ -142,11 +146,22 @@ class ServiceKeys:
 
     @cached_property
     def readings(self) -> Sequence[Reading]:
-        """Return what each replica lists, read once; raises the first error if none could be read."""
-        readings = list(self._as_user.use(ReplicaChecks).readings(self.replicas, seconds=seconds_left()))
+        """Return what each replica has of the keys, read once; raises the first error if none could be read."""
+        readings = list(self._as_user.use(ReplicaChecks).search(self.replicas, self._find, seconds=seconds_left()))
         if isinstance(first := readings[0].outcome, Failed) and not any(isinstance(r.outcome, Ok) for r in readings):
             raise first.error
         return readings
+
+    def _find(self, search: KeySearch) -> Sequence[Key]:
+        if self.names is None:
+            search.list_all()
+        else:
+            search.find_related(search.find_named(self.names))
+        return search.keys
+
+    def with_names(self, names: Iterable[str]) -> ServiceKeys:
+        """Return the keys with those of further names, as they are typed."""
+        return replace(self, names=(*(self.names or ()), *map(self.key_name, names)))
 
     @cached_property
     def listed(self) -> dict[Identity, Key]:
