@@ -196,6 +196,18 @@ def test_the_certificate_of_an_integration_is_listed_until_it_is_removed(world):
     assert alarms(world) == {}
 
 
+def test_lists_mark_an_expired_trust_anchor_and_integration(world):
+    world.do("key generate ec --label web")
+    world.as_cloudhsm()
+    world.do("integration apply web --server-name a.test --key web --self-signed --product nginx")
+    lists = ("mtls status", "integration list", "integration show web")
+    for line in lists:
+        assert "× expired" not in world.run(*line.split()).out
+    world.clock.sleep(timedelta(days=4000).total_seconds())
+    for line in lists:
+        assert "× expired" in world.run(*line.split()).out
+
+
 def test_status_names_the_kinds_that_were_never_read_until_each_was(world):
     assert cluster_row(world)["unread_certificates"].keys() == {"anchor", "client", "stored", "integration"}
     assert "some certificates" in world.run("status").out

@@ -205,6 +205,12 @@ def _anchor_glyph(row: AnchorRow) -> str:
     return mark.glyph
 
 
+def _expiry_cell(row: AnchorRow, now: datetime) -> str:
+    if row.ends and row.ends <= now:
+        return f"{instant(row.ends)} {Mark.BAD.glyph} expired"
+    return instant(row.ends)
+
+
 def _host_glyph(row: ShowsRow) -> str:
     mark = Mark.INFERRED if row.shows else Mark.UNPROVEN
     return mark.glyph
@@ -225,7 +231,7 @@ def _lines(document: MtlsStatus, page: Page) -> Iterator[str]:
         Column(title="", cell=_anchor_glyph),
         Column(title="ANCHOR", cell=lambda row: row.reference),
         Column(title="COVERAGE", cell=lambda row: row.coverage),
-        Column(title="EXPIRES", cell=lambda row: instant(row.ends)),
+        Column(title="EXPIRES", cell=lambda row: _expiry_cell(row, page.now)),
     )
     host_columns: tuple[Column[ShowsRow], ...] = (
         Column(title="", cell=_host_glyph),

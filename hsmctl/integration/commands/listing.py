@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
 import click
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.marks import Mark
 from hsmctl.cli.parameters import timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column
@@ -36,6 +38,7 @@ class IntegrationRow:
     keys: tuple[ServiceKey, ...]
     expires: str | None
     """The day on which the first of its certificates expires."""
+    expired: bool
     listen: str | None
     server_names: tuple[str, ...]
     upstream: str | None
@@ -54,7 +57,7 @@ def list_integrations(session: Session, hosts: tuple[str, ...]) -> int:
     if listing.unread and not listing.integrations:
         raise next(iter(listing.unread.values()))
     warnings = tuple(f"could not read {host}: {error}" for host, error in listing.unread.items())
-    rows = tuple(map(_row, listing.integrations))
+    rows = tuple(_row(integration, session.connection.clock.now()) for integration in listing.integrations)
     return session.show(LIST, rows, warnings=warnings, code=ExitCode.PARTIAL if warnings else ExitCode.OK)
 
 
@@ -64,10 +67,11 @@ def list_integrations(session: Session, hosts: tuple[str, ...]) -> int:
 @time_limited()
 def show(session: Session, name: str, host: str) -> int:
     """Show the keys, settings and files of an integration."""
-    return session.show(SHOW, _row(session.connection.use(IntegrationRecords).find(name, host)))
+    integration = session.connection.use(IntegrationRecords).find(name, host)
+    return session.show(SHOW, _row(integration, session.connection.clock.now()))
 
 
-def _row(one: Integration) -> IntegrationRow:
+def _row(one: Integration, now: datetime) -> IntegrationRow:
     from hsmctl.integration.io.certificates import read_certificates
 
     certificates = [
@@ -78,8 +82,18 @@ def _row(one: Integration) -> IntegrationRow:
     values: dict[str, Any] = {name: getattr(one, name) or None for name in optional}
     expires = min((f"{each.not_after:%Y-%m-%d}" for each in certificates), default=None)
     return IntegrationRow(
-        **{name: getattr(one, name) for name in same}, **values, expires=expires, files=tuple(paths_of(one))
+        **{name: getattr(one, name) for name in same},
+        **values,
+        expires=expires,
+        expired=any(certificate.not_after <= now for certificate in certificates),
+        files=tuple(paths_of(one)),
     )
+
+
+def _expiry_text(row: IntegrationRow) -> str | None:
+    if row.expired:
+        return f"{row.expires} {Mark.BAD.glyph} expired"
+    return row.expires
 
 
 def _show_lines(row: IntegrationRow, _: Page) -> Iterator[str]:
@@ -88,7 +102,7 @@ def _show_lines(row: IntegrationRow, _: Page) -> Iterator[str]:
         "keys in": [row.cluster_id or row.token],
         "crypto user": [row.crypto_user],
         "keys": [f"{key.label} ({key.algorithm})" for key in row.keys],
-        "expires": [row.expires],
+        "expires": [_expiry_text(row)],
         "listen": [row.listen],
         "server names": row.server_names,
         "upstream": [row.upstream],
@@ -107,7 +121,7 @@ _COLUMNS: tuple[Column[IntegrationRow], ...] = (
     Column(title="PRODUCT", cell=lambda row: row.product),
     Column(title="LISTEN", cell=lambda row: row.listen or "–"),
     Column(title="KEYS", cell=lambda row: ", ".join(key.label for key in row.keys) or "–", shrinks=True),
-    Column(title="EXPIRES", cell=lambda row: row.expires or "–"),
+    Column(title="EXPIRES", cell=lambda row: _expiry_text(row) or "–"),
     Column(title="LIBRARY", cell=lambda row: row.library, wide=True),
     Column(title="KEYS IN", cell=lambda row: row.cluster_id or row.token or "", wide=True),
     Column(title="CRYPTO USER", cell=lambda row: row.crypto_user or "–", wide=True),
