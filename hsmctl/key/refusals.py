@@ -72,6 +72,20 @@ def explained_use(token: Token, use: str, key: Key, mechanism: Mechanism) -> Ite
         raise DeviceError(f"cannot {use} with {key.identity}", f"{why} ({error.ckr})", fix, ckr=error.ckr) from error
 
 
+@contextmanager
+def missing_trust_named(wrapping_key: Key, key: Key) -> Iterator[None]:
+    """Name the command that helps if a key is refused because only a trusted key may wrap it."""
+    try:
+        yield
+    except DeviceError as error:
+        lacks_trust = "wrap_with_trusted" in key.attributes and "trusted" not in wrapping_key.attributes
+        if error.ckr != "CKR_KEY_NOT_WRAPPABLE" or not lacks_trust:
+            raise
+        why = f"only a trusted key may wrap it, and {wrapping_key.identity} is not trusted ({error.ckr})"
+        trust = Command("key set", uri_to_type(wrapping_key.identity), "trusted=true", cluster=SAME_CLUSTER)
+        raise DeviceError(f"cannot wrap {key.identity}", why, "as an admin: " + trust, ckr=error.ckr) from error
+
+
 def wrong_input(use: str, mechanism: Mechanism) -> _Cause:
     """Return what can be wrong if data does not decrypt or unwrap; the result does not show which."""
     inputs = "key or algorithm"

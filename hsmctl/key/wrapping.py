@@ -14,7 +14,7 @@ from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creation import creating
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import check_name_is_free, narrowed
-from hsmctl.key.refusals import SAME_MASK_HINT, explained_use, missing_attributes_error
+from hsmctl.key.refusals import SAME_MASK_HINT, explained_use, missing_attributes_error, missing_trust_named
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes, import_template
 from hsmctl.key.rules.wrap_options import WrapOptions, rsa_block_size
@@ -202,7 +202,7 @@ def _wrapped(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:
     if token_mechanism.name == "AES_GCM":
         # Every key needs a new IV; for GCM with the caller's IV, 96 random bits (NIST SP 800-38D, 8.2.2).
         token_mechanism = replace(token_mechanism, iv=new_iv("aes-gcm")[:GCM_IV_BYTES])
-    with explained_use(token, "wrap", by, token_mechanism):
+    with missing_trust_named(by, key), explained_use(token, "wrap", by, token_mechanism):
         return wrapped_file(token_mechanism, token.uses.wrap(by, key, token_mechanism))
 
 

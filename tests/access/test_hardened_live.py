@@ -31,7 +31,10 @@ def test_a_locked_approver_is_unlocked_and_keeps_mfa_and_the_registration(lab):
 
 def test_a_wrapping_key_is_trusted_as_the_manual_says(lab):
     create_keys_to_wrap()
-    hardening_page(lab, "trusted=true").follow()
+    page = hardening_page(lab, "trusted=true")
+    page.run("wrap_with_trusted")
+    assert "type=secret-key' trusted=true" in page.type(page.steps[-1].text, 7).text
+    page.follow()
     assert (lab.folder / "records.wrapped").exists()
 
 

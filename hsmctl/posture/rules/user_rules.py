@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, joined
 from hsmctl.base.evidence import Ok
-from hsmctl.base.settings.hints import ADD_CRYPTO_USER
+from hsmctl.base.settings.hints import ADD_CRYPTO_USER, PASSWORD_SOURCE
 from hsmctl.base.text_format import counted
 from hsmctl.host.rules.client_check import certificate_command
 from hsmctl.host.rules.mtls import MtlsEnforcement
@@ -201,7 +201,9 @@ def crypto_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[Observ
         return
     names = [user.name for user in report.evidence.users if user.role == Role.CRYPTO_USER and user.name != KMS_USER]
     if len(names) == 1:
-        fix = _as_admin(_new_user(Role.CRYPTO_USER), report, facts, _later_user_bundle(report, "crypto-user"))
+        # Without its password, no check could list the new user's keys.
+        create = _new_user(Role.CRYPTO_USER).changed(options={"--sink": PASSWORD_SOURCE, "--save": True})
+        fix = _as_admin(create, report, facts, _later_user_bundle(report, "crypto-user"))
         yield broken(f"{names[0]} is the only crypto user", fix=fix)
     else:
         yield kept(f"{len(names)} crypto users") if names else not_applicable("there is no crypto user")

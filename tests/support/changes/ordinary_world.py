@@ -19,7 +19,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.token.rules.key_purpose import USES
 
 HOSTS = {"app1": "10.0.0.1", "app2": "10.0.0.2"}
-_FLAGS = (*USES, "extractable", "sensitive", "modifiable", "destroyable")
+_FLAGS = (*USES, "extractable", "sensitive", "modifiable", "destroyable", "trusted")
 CONTEXT = replace(
     aws_context(),
     canary=True,
