@@ -203,5 +203,5 @@ def _stored_certificates(
             certificate = seen_in_der(token.objects.values(key).get("value", b""), "")
         if certificate:
             name = str(key.identity)
-            certificates.append(replace(certificate, name=name, part=user, has_key_id=bool(key.identity.key_id)))
+            certificates.append(replace(certificate, name=name, part=user, key_id=key.identity.key_id.hex()))
     return certificates

@@ -36,11 +36,11 @@ OLD = SeenCertificate(
     key_algorithm="ec",
     key_sha256="first key",
     is_authority=False,
-    has_key_id=True,
+    key_id="0a",
 )
 RENEWED = replace(OLD, name="renewed", sha256="02", not_before=in_days(-1), not_after=in_days(90))
 REKEYED = replace(RENEWED, key_sha256="second key")
-ISSUER = replace(OLD, name="ca", sha256="03", subject="CN=CA", key_sha256="ca", is_authority=True, has_key_id=False)
+ISSUER = replace(OLD, name="ca", sha256="03", subject="CN=CA", key_sha256="ca", is_authority=True, key_id="")
 BY_ANOTHER_CA = replace(RENEWED, issuer="CN=Next")
 
 
@@ -73,7 +73,7 @@ def due_names(*readings):
         pytest.param([ISSUER, RENEWED], ["ca"], id="an issuer that is needed"),
         pytest.param([ISSUER, OLD, BY_ANOTHER_CA], [], id="the issuer of the old certificate"),
         pytest.param([ISSUER, replace(OLD, is_dismissed=True)], [], id="the issuer of a dismissed certificate"),
-        pytest.param([replace(ISSUER, has_key_id=True), OLD, BY_ANOTHER_CA], ["ca"], id="a CA of the cluster"),
+        pytest.param([replace(ISSUER, key_id="0b"), OLD, BY_ANOTHER_CA], ["ca"], id="a CA of the cluster"),
     ],
 )
 def test_which_stored_certificates_are_due(stored, due):

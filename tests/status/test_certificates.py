@@ -135,6 +135,16 @@ def test_a_stored_certificate_raises_an_alarm_until_it_has_a_successor(world):
     assert standings == {"releases": "superseded", "renewed": "valid"}
 
 
+def test_the_advised_import_clears_a_stored_certificate(world):
+    world.do("key generate ec --label releases")
+    for days in (5, 400):
+        world.do(f"key selfsign releases --subject CN=Releases --days {days} --out {days}.pem")
+    world.do("key cert import 5.pem --key releases")
+    (advice,) = re.findall(r"next: hsmctl (key cert import .*)", world.run("status").out)
+    world.do(advice.replace("FILE", "400.pem"))
+    assert alarms(world) == {}
+
+
 def test_a_stored_certificate_is_followed_through_renaming_and_deletion(world):
     store(world, "releases", lasting(5))
     world.do("key rename releases retired")
@@ -180,7 +190,7 @@ def test_a_missing_key_and_a_certificate_of_one_label_are_dismissed_separately(w
     world.do("sync dismiss releases --reason 'deleted on purpose'")
     assert alarms(world) == {"stored releases": "warning"}
     (advice,) = (row["suggestion"] for row in cluster_row(world)["findings"] if row["about"] == "stored releases")
-    world.do(advice.rpartition("hsmctl ")[2].partition(" --context")[0])
+    world.do(re.search(r"sync dismiss \S+ --reason \S+", advice)[0])
     assert alarms(world) == {}
 
 

@@ -36,6 +36,7 @@ class ListedCertificate:
     host: str = ""
     subject: str = ""
     sha256: str = ""
+    key_id: str = ""
     expires: datetime
     standing: CertificateStanding
     needed_by: str
@@ -125,6 +126,7 @@ def _listed(reading: CertificateReading, copies: Sequence[SeenCertificate], now:
         host=reading.host,
         subject=printable(certificate.subject),
         sha256=certificate.sha256,
+        key_id=certificate.key_id,
         expires=certificate.not_after,
         standing=_standing(reading, certificate, now),
         needed_by=printable(_needed_by(reading, certificate, parts)),
@@ -148,7 +150,7 @@ def _is_superseded(certificate: SeenCertificate, stored: Sequence[SeenCertificat
         return True
     others = [other for other in stored if other.sha256 != certificate.sha256]
     issued = _issued_by(certificate, others)
-    if certificate.has_key_id or not issued:
+    if certificate.key_id or not issued:
         return False
     return all(other.is_dismissed or _is_superseded(other, others, now) for other in issued)
 

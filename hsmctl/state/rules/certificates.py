@@ -45,8 +45,8 @@ class SeenCertificate:
     key_algorithm: str
     key_sha256: str
     is_authority: bool
-    has_key_id: bool = False
-    """Whether a stored certificate has an id, which joins it to its key."""
+    key_id: str = ""
+    """The id of a stored certificate in hex, which joins it to its key."""
     is_dismissed: bool = False
 
 

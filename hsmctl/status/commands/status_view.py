@@ -100,7 +100,8 @@ def _certificate_lines(cluster: ClusterStatusRow, page: Page) -> Iterator[str]:
         yield from ("", f"Certificates of {cluster.name or cluster.cluster_id}")
         yield from table(columns, cluster.certificates, wide=True, width=page.width)
     for kind, command in cluster.unread_certificates.items():
-        yield f"Never read {kinds_text([CertificateKind(kind)])}: " + command
+        other = "the other " if any(row.kind == kind for row in cluster.certificates) else ""
+        yield f"Never read {other}{kinds_text([CertificateKind(kind)])}: " + command
 
 
 def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:

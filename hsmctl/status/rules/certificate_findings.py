@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import counted
@@ -153,11 +153,21 @@ def _renewal(certificate: ListedCertificate, facts: Facts) -> Fix:
             configure = Command("client configure", host, cluster=cluster_id, options=options)
             return Fix(says=f"put a new certificate on {host}, and configure it", command=configure)
         case CertificateKind.STORED:
-            options = {"--reason": Blank("TEXT")}
-            dismiss = Command("sync dismiss", certificate.short_fingerprint, cluster=cluster_id, options=options)
-            return Fix(says="renew it (hsmctl help key-tasks), or dismiss it if nothing uses it", command=dismiss)
+            return _stored_renewal(certificate, cluster_id)
         case CertificateKind.INTEGRATION:
             apply = Command(
                 "integration apply", certificate.name, cluster=None, options={"--host": host, "--cert": Blank("FILE")}
             )
             return Fix(says="install a new certificate, or let a CA key issue it with --ca-key", command=apply)
+
+
+def _stored_renewal(certificate: ListedCertificate, cluster_id: str) -> Fix:
+    """Advise a renewal. Dismissing only ends the alarm, so it is named, but is not the next step."""
+    dismiss = Command("sync dismiss", certificate.short_fingerprint, cluster=cluster_id, options={"--reason": "unused"})
+    options: dict[str, OptionValue] = {"--label": Blank("NEW_LABEL")}
+    if certificate.key_id:
+        options["--key"] = f"id:{certificate.key_id}"
+    store = Command("key cert import", Blank("FILE"), cluster=cluster_id, options=options)
+    return Fix(
+        says="have it renewed, and store the new one; if nothing uses it, run " + dismiss + " instead", command=store
+    )
