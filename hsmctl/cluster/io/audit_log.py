@@ -16,7 +16,7 @@ from hsmctl.cluster.rules.audit_log import AuditEntry, entry
 from hsmctl.cluster.rules.log_search import EVERYTHING, LogSearch
 from hsmctl.connection import Connection, Service
 
-_logger = logging.getLogger(__name__)
+
 PAGE = 500
 """The usual number of entries to fetch, about 0.2 MB."""
 _NEWEST_FIRST_SINCE = datetime(2024, 1, 1, tzinfo=UTC)
@@ -81,7 +81,7 @@ class AwsAuditLog(Service):
         until: datetime,
         *,
         search: LogSearch = EVERYTHING,
-        most: int = 250_000,
+        most: int = PAGE,
     ) -> AuditLogEntries:
         """Return the newest entries of one stream that match, about `most` of them.
 
@@ -127,30 +127,12 @@ class AwsAuditLog(Service):
         events: list[Mapping[str, Any]] = []
         with translated("logs:FilterLogEvents"):
             while len(events) < most:
-                page = self.aws.client("logs").filter_log_events(**request, limit=min(10_000, most - len(events)))
+                page = self.aws.client("logs").filter_log_events(**request, limit=most - len(events))
                 events += page["events"]
                 if not page.get("nextToken"):
                     return events, False
                 request = {**request, "nextToken": page["nextToken"]}
         return events, True
-
-
-def readable_logs(
-    connection: Connection, cluster_id: str, hsm_ids: Sequence[str], since: datetime, until: datetime, deadline: float
-) -> Mapping[str, Sequence[AuditEntry]]:
-    """Return the entries of those HSMs whose logs can be read by the deadline, a monotonic time."""
-    audit = connection.use(AwsAuditLog)
-
-    def read(hsm_id: str) -> Sequence[AuditEntry]:
-        return audit.entries(cluster_id, hsm_id, since, until).entries
-
-    logs = {}
-    for hsm_id, outcome in each(hsm_ids, read, clock=connection.clock, deadline=deadline):
-        if isinstance(outcome, Ok):
-            logs[hsm_id] = outcome.value
-        else:
-            _logger.info("the audit log of %s was not read: %s", hsm_id, outcome.error)
-    return dict(sorted(logs.items()))
 
 
 def _request(cluster_id: str, hsm_id: str, since: datetime, until: datetime, search: LogSearch) -> dict[str, Any]:

@@ -68,6 +68,7 @@ def test_no_hsm_is_named_for_a_key_that_was_on_all(world):
     world.consoles.cluster.keys = (KEY,)
     lost = finding(world)
     assert lost["certainty"] == "unknown"
+    assert "--via each-hsm" in lost["says"]
 
 
 def test_an_hsm_is_not_named_because_its_log_is_unreadable(world):

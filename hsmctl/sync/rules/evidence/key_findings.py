@@ -102,6 +102,8 @@ def _missing(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence)
     says = _where_missing(location)
     if material := _differing_value(key):
         says += f", and its {material} differs"
+    if age.was_everywhere and not location.hsms:
+        says += "; a check with --via each-hsm can show where"
     may_be_new = location.cause == MISSING and not (age.was_everywhere or age.made_at or age.is_overdue)
     if may_be_new and not location.settled:
         says += "; AWS may still be copying it"
