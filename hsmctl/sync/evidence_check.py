@@ -586,12 +586,10 @@ def _seems_silent(evidence: ClusterEvidence) -> bool:
 
 def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: datetime) -> ClusterEvidence:
     """Add the logs of the HSMs, and what is wrong with them. `began` is the time before the check logged in."""
-    failures = {hsm_id: log.doubt for hsm_id, log in logs.items() if log.doubt}
-    failures |= {hsm_id: "too many changes of users" for hsm_id, log in logs.items() if log.left_out_of(WRITES)}
     return replace(
         evidence,
         logs={hsm_id: log.entries for hsm_id, log in logs.items() if log.entries or not log.error},
-        log_failures=failures,
+        doubtful_logs=frozenset(hsm_id for hsm_id, log in logs.items() if log.doubt or log.left_out_of(WRITES)),
         log_shortcoming=shortcoming(logs.values(), began if evidence.as_user else None),
     )
 

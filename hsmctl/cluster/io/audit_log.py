@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -10,12 +9,9 @@ from typing import Any
 
 from hsmctl.aws.errors import translated
 from hsmctl.base.errors import Conflict
-from hsmctl.base.evidence import Ok
-from hsmctl.base.fanout import each
 from hsmctl.cluster.rules.audit_log import AuditEntry, entry
 from hsmctl.cluster.rules.log_search import EVERYTHING, LogSearch
-from hsmctl.connection import Connection, Service
-
+from hsmctl.connection import Service
 
 PAGE = 500
 """The usual number of entries to fetch, about 0.2 MB."""

@@ -350,8 +350,8 @@ class ClusterEvidence:
     """What the errors behind these failures advise."""
     logs: Mapping[str, Sequence[AuditEntry]] = field(default_factory=dict)
     """The audit log of each HSM; read only if it can show which HSM causes a finding."""
-    log_failures: Mapping[str, str] = field(default_factory=dict)
-    """By HSM, why its log may lack entries about the findings."""
+    doubtful_logs: frozenset[str] = frozenset()
+    """The HSMs whose logs may lack entries about the findings."""
     log_shortcoming: str = ""
     """Why the logs may not show a new key, to follow "the audit logs"."""
     listed_at: tuple[datetime, ...] = ()
@@ -370,7 +370,7 @@ class ClusterEvidence:
     def whole_logs(self) -> Mapping[str, Sequence[AuditEntry]]:
         """Return the logs in which the absence of an entry means something."""
         return {
-            hsm_id: log for hsm_id, log in self.logs.items() if hsm_id not in self.log_failures and not any(gaps(log))
+            hsm_id: log for hsm_id, log in self.logs.items() if hsm_id not in self.doubtful_logs and not any(gaps(log))
         }
 
     @property

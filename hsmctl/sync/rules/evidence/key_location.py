@@ -274,10 +274,9 @@ class KeyLocator:
                 sentences.append(f"The copy failed on {', '.join(sorted(logged.failed))}.")
             sentences.append("Copies that AWS makes are not logged.")
             yield Clue("Audit log entries for the key", " ".join(sentences), source)
-        elif self._evidence.log_failures or not self._evidence.logs:
-            reasons = (f"{reason}." for reason in dict.fromkeys(self._evidence.log_failures.values()))
-            says = " ".join(("The key may have been deleted on some HSMs only.", *reasons))
-            yield Clue("The audit logs were not read", says, source)
+        elif self._evidence.doubtful_logs or not self._evidence.logs:
+            says = "The key may have been deleted on some HSMs only."
+            yield Clue(f"The audit logs {self._evidence.log_shortcoming or 'were not read'}", says, source)
 
 
 def is_newer_than_gap(made_after: datetime | None, gap_since: datetime) -> bool:
