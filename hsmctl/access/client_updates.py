@@ -356,12 +356,15 @@ def _with_refusing_hosts(plan: Plan, hosts: _Hosts) -> Plan:
     if ONE_HSM_WARNING not in plan.warnings or not hosts.entries:
         return plan
     warnings = [warning for warning in plan.warnings if warning != ONE_HSM_WARNING or hosts.unread or hosts.unowned]
+    hosts_by_tools: dict[str, list[str]] = {}
     for host, entries in hosts.entries.items():
         if tools := [f"configure-{own.component.name}" for own in entries if own.entry.availability_check]:
-            warnings.append(
-                f"with one HSM, the key availability check on {host} refuses every key; "
-                f"run {', '.join(tools)} there with --disable-key-availability-check"
-            )
+            hosts_by_tools.setdefault(", ".join(tools), []).append(host)
+    for tool_names, names in hosts_by_tools.items():
+        warnings.append(
+            f"with one HSM, the key availability check on {', '.join(names)} refuses every key; "
+            f"run {tool_names} there with --disable-key-availability-check"
+        )
     return replace(plan, warnings=tuple(warnings))
 
 

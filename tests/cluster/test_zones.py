@@ -94,7 +94,7 @@ def test_a_refusal_names_another_zone_which_the_next_run_uses(region, line, code
 def test_other_errors_are_not_held_against_the_zone(region, code):
     region.plane.code = code
     assert "--zone" not in region.run("hsm add").err
-    assert f"create an HSM in {LACKING}" in region.run("hsm add --dry-run").out
+    assert f"create an HSM in {LACKING}" in region.run("hsm add --dry-run -o wide").out
 
 
 def test_a_zone_with_an_hsm_is_not_said_to_lack_cloudhsm(region):

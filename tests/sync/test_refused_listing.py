@@ -63,7 +63,7 @@ def test_a_handle_is_read_as_a_reference(handle, reference):
 
 def test_a_second_listing_without_the_check_shows_all_keys(world):
     world.consoles.takes_other_configuration = True
-    out = world.run(*CHECK).out
+    out = world.run(*CHECK, "-o", "wide").out
     assert "Key key-0 " in out
     assert "Checked all 5 keys" in out
 

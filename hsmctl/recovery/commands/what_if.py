@@ -101,10 +101,14 @@ def _findings(shown: Sequence[LossOutcome]) -> list[RecoveryFinding]:
     return [finding for each in shown for finding in each.findings]
 
 
+_ANSWERS = ("HSMs", "capacity", "backup copy", "clone")
+"""The topics that say what is left, which is what was asked."""
+
+
 def _lines(shown: tuple[LossOutcome, ...], page: Page) -> Iterator[str]:
     for each in shown:
         yield f"{each.level.mark.glyph} {page.clusters.short(each.cluster_id)}: if {each.loss.name} fails"
-        yield from finding_lines(each.findings, page)
+        yield from finding_lines(each.findings, page, _ANSWERS)
 
 
 def _check(shown: tuple[LossOutcome, ...]) -> Check:

@@ -317,7 +317,7 @@ def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
     if report.exit == ExitCode.OK and not (remarkable or page.wide):
         return
     if any(row.error is None for row in report.replicas):
-        yield f"  {_scope(report)}"
+        yield f"  {_scope(report, page)}"
     yield from (f"  {count:,} not verified: {reason}" for reason, count in report.reasons.items())
     yield ""
     yield from _replica_table(report, page)
@@ -337,8 +337,8 @@ def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
         yield from _unproven_table(report.unproven_keys, page)
 
 
-def _scope(report: SyncReport) -> str:
-    """Return how much the check could see, in words."""
+def _scope(report: SyncReport, page: Page) -> str:
+    """Say how much the check could see. Beside differences, only a wide page says how the other keys were compared."""
     scope = report.scope
     if scope.visible == scope.total:
         objects = f"all {counted(scope.visible, 'object')}"
@@ -348,6 +348,8 @@ def _scope(report: SyncReport) -> str:
     answered = sum(row.error is None for row in report.replicas)
     if answered < len(report.replicas):
         says += f" on the {answered} that answered"
+    if report.differences and not page.wide:
+        return says
     return f"{says}: {report.proved:,} verified cryptographically, {report.unproven:,} compared by metadata"
 
 

@@ -459,8 +459,9 @@ def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
     risk = f"{some_hsms(faulty)} may hold the last copy of a key of {owners}"
     if not situation.password_command:
         return _support(situation, f"{risk}, so only {LAST_COPY_WAIVER} removes it.")
-    says = f"{risk}. Check again afterwards."
-    return NextStep(StepAction.REPLACE, "Let hsmctl list all keys", says, situation.password_command)
+    return NextStep(
+        StepAction.REPLACE, "Store the missing password, and check again", f"{risk}.", situation.password_command
+    )
 
 
 def _cost(situation: Situation, hsm_count: int) -> str:

@@ -213,7 +213,7 @@ SITUATIONS = {
     "sync-locked-user": Situation("sync check", (lock_user,), most_words=70),
     "sync-counted-key-missing": Situation("sync check", (miss_counted_key,), BESIDE_COUNTED_USER, most_words=70),
     "sync-counted-key-missing-held": Situation(
-        "sync check", (miss_counted_key, check_keys, hold), BESIDE_COUNTED_USER, most_words=110
+        "sync check", (miss_counted_key, check_keys, hold), BESIDE_COUNTED_USER, most_words=95
     ),
     "sync-mail": Situation("sync check --all-clusters --require-keys", (miss_key, lock_user), most_words=130),
     "client-healthy": Situation("client check", most_words=30),
@@ -222,5 +222,7 @@ SITUATIONS = {
     "net-healthy": Situation("net explain", most_words=30),
     "net-blocked": Situation("net explain", (leave_group,), most_words=100),
     "posture-first-audit": Situation("posture check", (neglect_account,), most_words=450),
+    "recovery-report": Situation("recovery report", most_words=80),
+    "what-if": Situation("cluster what-if", most_words=160),
     "lint-weak-keys": Situation("key lint", (add_weak_keys,), most_words=220),
 }

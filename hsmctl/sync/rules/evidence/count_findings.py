@@ -105,9 +105,7 @@ def _passing(evidence: ClusterEvidence, metric: str, history: CountHistory) -> C
 def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: EvidenceSeverity) -> CoverageFinding:
     listing = evidence.keys if metric == KEY_METRIC else evidence.users
     steps: tuple[NextStep, ...] = ()
-    caution = ""
     if listing is None:
-        caution = "Do not remove an HSM."
         effect = "A key or user is probably not on every HSM; removing an HSM can destroy its last copy."
         if not evidence.needs_no_login:
             check = Command("sync check", cluster=evidence.cluster_id)
@@ -124,6 +122,6 @@ def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: Eviden
         headline=f"The HSMs have different numbers of {COUNTED[metric]}: {says}",
         certainty=Certainty.PROBABLE,
         effect=effect,
-        caution=caution,
+        caution="Do not remove an HSM.",
         steps=steps,
     )
