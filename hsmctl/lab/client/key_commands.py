@@ -43,7 +43,12 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
     start = _number(asked, "starting-token", 0)
     login_of = session.login_of(cluster)
     filters = asked.many("filter")
-    groups = cluster.grouped("key digest", continued=start > 0 or bool(filters))
+    is_search = bool(_indexed(filters))
+    groups = None
+    if is_search:
+        cluster.ask_all("ping")  # drops an HSM that has gone away
+    else:
+        groups = cluster.grouped("key digest", continued=start > 0)
     if not start or cluster.last_listing[0] != (groups, filters, login_of):
         cluster.last_listing = (groups, filters, login_of), find_keys(cluster, filters, groups)
     found = cluster.last_listing[1]
@@ -53,7 +58,9 @@ def list_keys(session: ToolSession, asked: ParsedCommand) -> Data:
             check_availability(session, cluster, said, message)
     chosen = list(found)[start : start + _number(asked, "max-items", PAGE)]
     verbose = asked.typed("verbose") and login_of is not None and login_of.role != "admin"
-    shown = collect_keys(cluster, groups, full=True, references=chosen) if verbose and chosen else found
+    shown = found
+    if verbose and chosen and not is_search:
+        shown = collect_keys(cluster, groups, full=True, references=chosen)
     chosen = [reference for reference in chosen if reference in shown]  # the others were deleted meanwhile
     page = [key_entry(reference, shown[reference], len(cluster.hsms), full=verbose) for reference in chosen]
     following = start + len(page)
@@ -137,9 +144,10 @@ def find_keys(cluster: ClusterConnections, filters: Sequence[str], groups: Group
         CommandError: a filter is not valid.
     """
     wanted = [_filter(each) for each in filters]
-    groups = groups or cluster.grouped("key digest", continued=True)
-    full = any(name not in ("key-reference", "label") for name, _ in wanted)
-    found = collect_keys(cluster, groups, full=full, references=_candidates(cluster, groups, dict(wanted)))
+    if having := _indexed(filters):
+        found = _search(cluster, having)
+    else:
+        found = collect_keys(cluster, groups, full=any(name not in ("key-reference", "label") for name, _ in wanted))
     return {
         reference: said
         for reference, said in sorted(found.items())
@@ -171,7 +179,7 @@ def key_entry(reference: str, said: Said, of: int, *, full: bool) -> dict[str, o
     """Return a key in the printed format."""
     attributes = _common_attributes(said)
     if not full:
-        return {"key-reference": reference, "attributes": attributes}
+        return {"key-reference": reference, "attributes": {"label": attributes["label"]}}
     return {"key-reference": reference, "key-info": _key_info(said, of), "attributes": attributes}
 
 
@@ -225,17 +233,29 @@ def _write_to_all(destination: ClusterConnections, key: Mapping[str, Any]) -> in
     return failed
 
 
-def _candidates(cluster: ClusterConnections, groups: Groups, wanted: Mapping[str, str]) -> list[str] | None:
-    """Return the references of the keys that may match on any HSM, without reading the others; None for all keys."""
+def _indexed(filters: Sequence[str]) -> dict[str, Any]:
+    """Return the filters by which an HSM finds keys without reading the others; empty if there are none."""
+    wanted = dict(map(_filter, filters))
     if reference := re.fullmatch("0x([0-9a-f]{1,16})", wanted.get("key-reference", "")):
-        return [f"0x{reference[1]:0>16}"]
+        return {"references": [f"0x{reference[1]:0>16}"]}
     having = {name: wanted[name][2:] for name in ("id", "check-value") if _HEX.fullmatch(wanted.get(name, ""))}
     if "label" in wanted and "\\" not in wanted["label"]:  # a backslash may stand for a byte that is not UTF-8
         having["label"] = wanted["label"].encode(errors="surrogateescape").hex()
-    if not having:
-        return None
-    batches = (batch for line, *_ in groups.values() for batch in cluster.stream_from(line, "key list", having=having))
-    return sorted({key["reference"] for batch in batches for key in batch["keys"]})
+    return having
+
+
+def _search(cluster: ClusterConnections, having: Mapping[str, Any]) -> Found:
+    """Collect every HSM's whole entries for the keys that match on any HSM."""
+
+    def entries(wanted: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+        lines = tuple(cluster.hsms)
+        batches = (batch for line in lines for batch in cluster.stream_from(line, "key list", full=True, having=wanted))
+        return [key for batch in batches for key in batch["keys"]]
+
+    found: Found = {}
+    for key in entries({"references": sorted({key["reference"] for key in entries(having)})}):
+        found.setdefault(key["reference"], []).append(key)
+    return found
 
 
 def _filter(text: str) -> tuple[str, str]:

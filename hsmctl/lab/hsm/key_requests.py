@@ -8,7 +8,7 @@ from __future__ import annotations
 import base64
 import hashlib
 from collections.abc import Iterator, Mapping
-from functools import partial
+from typing import Any
 
 from hsmctl.agent.inventory import Refused
 from hsmctl.lab.hsm import key_attributes, key_use
@@ -16,7 +16,7 @@ from hsmctl.lab.hsm.administration import Administration, ClientLogin
 from hsmctl.lab.hsm.hash_strength import checks_hash_strength
 from hsmctl.lab.hsm.key_quorum import MANAGEMENT, USAGE, KeyQuorum
 from hsmctl.lab.hsm.keyring import HsmKey
-from hsmctl.lab.hsm.object_file import parse_complete, serialize
+from hsmctl.lab.hsm.object_file import StoredObject, parse_complete, serialize
 from hsmctl.lab.hsm.quorum import GuardedKey
 from hsmctl.lab.hsm.softhsm import write_object
 from hsmctl.lab.hsm.user import UserRole
@@ -44,23 +44,30 @@ _FIXED = (
 def listing(hsm: Administration, client: ClientLogin, args: Arguments) -> Iterator[Mapping[str, object]]:
     """List the keys visible to the logged-in user, in batches, with the label only or all attributes."""
     with hsm.node.lock:
-        keys = hsm.node.listing.by_reference(_whose(client))
-        wanted = keys if args.get("references") is None else args["references"]
         if args.get("having"):
-            wanted = _references_having(hsm, args["having"])
-    chosen = [keys[reference] for reference in wanted if reference in keys]
+            chosen = [key for key in _keys_having(hsm, args["having"]) if key.is_visible_to(_whose(client))]
+        else:
+            keys = hsm.node.listing.by_reference(_whose(client))
+            wanted = keys if args.get("references") is None else args["references"]
+            chosen = [keys[reference] for reference in wanted if reference in keys]
     for start in range(0, len(chosen), BATCH):
         yield {"keys": [_key_document(hsm, key, full=bool(args.get("full"))) for key in chosen[start : start + BATCH]]}
     yield {"keys": []}
 
 
-def _references_having(hsm: Administration, having: Mapping[str, str]) -> list[str]:
-    """Return the references of all users' keys with a label, id or check value; the values are in hex."""
+def _keys_having(hsm: Administration, having: Mapping[str, Any]) -> Iterator[HsmKey]:
+    """Find all users' keys with some `references`, or with a label, id and check value, which are in hex."""
+    names = hsm.node.names
     label, key_id, check_value = (bytes.fromhex(having[name]) if name in having else None for name in _INDEXED)
-    find = partial(hsm.node.names.find, label=label, key_id=key_id, check_value=check_value)
-    return sorted(
-        {key_attributes.reference(named.file_name) for user in hsm.node.keyring.users for named in find(user)}
-    )
+
+    def objects_of(user: str) -> list[tuple[str, StoredObject]]:
+        if "references" in having:
+            matches = names.with_references(user, having["references"])
+        else:
+            matches = names.find(user, label=label, key_id=key_id, check_value=check_value)
+        return [(named.file_name, named.stored) for named in matches]
+
+    return hsm.node.keyring.keys_among(objects_of)
 
 
 def _digest(hsm: Administration, _: ClientLogin, args: Arguments) -> Answer:

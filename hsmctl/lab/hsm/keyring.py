@@ -7,7 +7,7 @@ repeats them on the others (user guide, manage-key-sync).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -221,10 +221,14 @@ class Keyring:
         return edit
 
     def _all(self) -> Iterator[HsmKey]:
+        return self.keys_among(self.objects)
+
+    def keys_among(self, objects_of: Callable[[str], Iterable[tuple[str, StoredObject]]]) -> Iterator[HsmKey]:
+        """The keys among some object files, which `objects_of` gives for the token of each user."""
         owners: dict[str, tuple[str, StoredObject]] = {}
         sharers: dict[str, list[str]] = {}
         for user in self.users:
-            for name, stored in self.objects(user):
+            for name, stored in objects_of(user):
                 if _OWNER in stored.attributes:
                     sharers.setdefault(name, []).append(user)
                 elif key_attributes.is_key(stored):

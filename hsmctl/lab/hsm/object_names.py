@@ -7,7 +7,7 @@ search for one key costs the lab about as much as in a small HSM. Callers hold t
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cached_property
 from pathlib import Path
 
@@ -23,6 +23,7 @@ class NamedObject:
 
     def __init__(self, file_name: str, stored: StoredObject, token_key: bytes) -> None:
         self.file_name = file_name
+        self.reference = key_attributes.reference(file_name)
         self.stored = stored
         self.object_class = stored.number(CKA_CLASS)
         self.label = decrypted(stored, CKA_LABEL, token_key)
@@ -44,6 +45,10 @@ class _TokenIndex:
     def __init__(self, state: object, objects: dict[str, NamedObject]) -> None:
         self.state = state
         self.objects = objects
+
+    @cached_property
+    def by_reference(self) -> dict[str, NamedObject]:
+        return {named.reference: named for named in self.objects.values()}
 
     @cached_property
     def by_label_and_id(self) -> dict[tuple[bytes, bytes], list[NamedObject]]:
@@ -79,6 +84,11 @@ class ObjectNames:
             and object_class in (None, named.object_class)
             and (check_value is None or check_value == named.check_value)
         ]
+
+    def with_references(self, user: str, references: Iterable[str]) -> list[NamedObject]:
+        """Return the objects in a user's token that have these key-references."""
+        by_reference = self._index(user).by_reference
+        return [by_reference[reference] for reference in references if reference in by_reference]
 
     def namesakes(self, label: bytes, key_id: bytes) -> Sequence[NamedObject]:
         """Return the objects of all users with this label and id, each once, without going through all."""
