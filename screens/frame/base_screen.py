@@ -115,6 +115,8 @@ class BaseScreen(DataScreen):
     def tick(self) -> None:
         """Update the ages; called every second."""
         if self.on_top:
+            for session in self.hsmctl_app.sessions.members:
+                session.notice_age()
             self._reloader.catch_up()
             self.hsmctl_app.name_skipped_hosts()
             self.update_header()

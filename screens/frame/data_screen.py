@@ -14,7 +14,7 @@ from hsmctl.screens.frame.session_app import SessionApp
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import COMMON, FILTER, HELP, LINE, NOUNS, OPEN
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import Banner
 from hsmctl.screens.widgets.clipboard import copy_text
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.errors import HsmctlError
+    from hsmctl.base.marks import Mark
     from hsmctl.status.rules.problem import Problem
 
 Description = tuple[str, Sequence[Spans]]
@@ -207,19 +208,29 @@ class DataScreen(Screen[None]):
             if problem.cluster is None or problem.cluster.cluster_id == cluster.cluster_id
         ]
 
+    @property
+    def known_problems(self) -> KnownProblems:
+        """Return what the signs of this screen are derived from."""
+        if not self.spans_clusters:
+            return self.fleet.known_problems(self.cluster)
+        problems = self.hsmctl_app.sessions.problems
+        own_problems = [problem for problem in problems if problem.identity.cluster in self.fleet.problems]
+        return KnownProblems(own_problems, bool(self.fleet.old_statuses))
+
     def subject_problems(self) -> Sequence[Problem]:
-        """Return the problems with what this screen speaks of, worst first. Its verdict is no better than they."""
+        """Return the problems with what this screen speaks of, worst first."""
         if not self.fleet.problems:  # the first frame imports no rules
             return ()
-        from hsmctl.screens.state.problem_screens import is_subject_of
+        from hsmctl.screens.state.signs import tab_subject
 
-        problems: Sequence[Problem] = ()
-        if self.spans_clusters:
-            problems = self.hsmctl_app.sessions.problems
-            problems = [problem for problem in problems if problem.identity.cluster in self.fleet.problems]
-        elif self.cluster:
-            problems = self.fleet.problems.get(self.cluster.cluster_id, ())
-        return [problem for problem in problems if is_subject_of(self.noun, problem)]
+        return list(filter(tab_subject(self.noun), self.known_problems.problems))
+
+    def banner_verdict(self, seen: tuple[Mark, str, str]) -> tuple[Mark, str, str]:
+        """Return the sign, the word and the sentence for the banner, given those for what the screen has read."""
+        from hsmctl.screens.state.cluster_verdict import verdict_of
+        from hsmctl.screens.state.signs import tab_subject
+
+        return verdict_of(tab_subject(self.noun), self.known_problems, seen)
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:

@@ -25,6 +25,7 @@ from hsmctl.screens.state.command_list import (
     TOKEN_TABS,
     TOKENS,
 )
+from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.header import Header, KeyLine, Part
@@ -73,8 +74,7 @@ class ScreenBars:
         self._header.set_class(screen.session.connection.context.protect, "-protected")
         self._header.show(tuple(_path(screen, roomy=roomy)), tuple(_state(screen, roomy=roomy)))
         if self._tabs:
-            worst_last = reversed(screen.cluster_problems())
-            self._tabs.mark({_tab_of(screen_of_problem(problem)): problem.mark for problem in worst_last})
+            self._tabs.mark(_tab_marks(screen))
         usable = [
             command for command in screen.current_commands if command.runs(screen) and command not in _ALWAYS_SHOWN
         ]
@@ -108,6 +108,19 @@ def _tabs_of(screen: DataScreen) -> Sequence[UiCommand]:
     if of_lone_token or screen.noun == TOKENS.name or not screen.session.uses_aws:
         return TOKEN_TABS
     return TABS
+
+
+def _tab_marks(screen: DataScreen) -> dict[str, Mark]:
+    """Return the signs of the tabs that have a problem, by their names, worst first."""
+    known = KnownProblems(screen.cluster_problems())
+    if not known.problems:  # the first frame imports no rules
+        return {}
+    from hsmctl.screens.state.signs import area_subject, sign_of
+
+    marks: dict[str, Mark] = {}
+    for noun in dict.fromkeys(map(screen_of_problem, known.problems)):
+        marks.setdefault(_tab_of(noun), sign_of(area_subject(noun), known))
+    return marks
 
 
 def _tab_of(noun: str) -> str:
@@ -172,13 +185,12 @@ def _state(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
 
 def _problem_count(sessions: SessionGroup) -> Spans:
     """Count the problems; there are none only when every source has answered."""
-    if problems := sessions.problems:
-        worst = problems[0].mark
-        return sign(worst), (f" {counted(len(problems), 'problem')}", role(worst))
+    if sessions.problems:
+        return _overall_state(sessions, "no problems")
     if not sessions.uses_aws:
         return _token_state(sessions)
     if sessions.fleet.complete:
-        return sign(Mark.REPORTED), (" no problems", TextRole.PLAIN)
+        return _overall_state(sessions, "no problems")
     if sessions.fleet.loading:
         return sign(Mark.PENDING), (" checking", TextRole.MUTED)
     if passed_at := sessions.fleet.oldest_pass:
@@ -190,6 +202,19 @@ def _problem_count(sessions: SessionGroup) -> Spans:
     return sign(Mark.UNPROVEN), (" keys not checked", TextRole.MUTED)
 
 
+def _overall_state(sessions: SessionGroup, healthy_words: str) -> Spans:
+    """Return the sign of all that is shown, with the number of problems or else these words."""
+    from hsmctl.screens.state.signs import everything, sign_of
+
+    known = sessions.known_problems
+    mark = sign_of(everything, known)
+    if known.problems:
+        return sign(mark), (f" {counted(len(known.problems), 'problem')}", role(mark))
+    if known.is_old:
+        return sign(mark), (" outdated", TextRole.MUTED)
+    return sign(mark), (f" {healthy_words}", TextRole.PLAIN)
+
+
 def _token_state(sessions: SessionGroup) -> Spans:
     """Say whether tokens were compared; of a single token there is nothing to say."""
     checks = [session.fleet.check(None) for session in sessions.members if len(session.tokens) > 1]
@@ -198,5 +223,5 @@ def _token_state(sessions: SessionGroup) -> Spans:
     if any(check.running for check in checks):
         return sign(Mark.PENDING), (" checking", TextRole.MUTED)
     if all(check.complete and not check.error for check in checks):
-        return sign(Mark.REPORTED), (" no differences", TextRole.PLAIN)
+        return _overall_state(sessions, "no differences")
     return sign(Mark.UNPROVEN), (" not compared", TextRole.MUTED)

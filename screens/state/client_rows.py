@@ -6,8 +6,14 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
+from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+    client_subject,
+    sign_of,
+)
 
 from hsmctl.access.client_checks import FIXED_BY_ADDRESSES, OTHER_CLUSTER, ClientChecks
 from hsmctl.access.client_setup import ClientSetups
@@ -18,7 +24,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.text_format import counted
 from hsmctl.base.time_limit import end_of_limit
@@ -73,6 +79,8 @@ class ClientRow(NamedTuple):
     probes: Sequence[PastProbe] = ()
     path_problems: Sequence[Problem] = ()
     """What the status finds on its network path, worst first."""
+    known: KnownProblems = KnownProblems()
+    """The problems of its clusters."""
 
     @property
     def name(self) -> str:
@@ -134,6 +142,8 @@ class ClientRow(NamedTuple):
     def configuration(self) -> tuple[Mark, str]:
         """Return the result of its check in a few words, or what is wrong with its network path if that is worse."""
         mark, words = self._check_result
+        if mark.tone is Tone.GOOD and self.problem and not self.path_problems:
+            return self.problem.mark, self.problem.says
         if self.path_problems and rank(self.path_problems[0].mark) < rank(mark):
             return self.path_problems[0].mark, f"network: {self.path_problems[0].brief}"
         return mark, words
@@ -155,8 +165,8 @@ class ClientRow(NamedTuple):
             return Mark.ATTENTION, "configured for no cluster here"
         findings = [finding for check in self.reading.checks for finding in check.findings]
         if sum(finding.what == "connection" for finding in findings) < len(self.reading.checks):
-            return Mark.REPORTED, "passed; connection not tested"
-        return Mark.REPORTED, "passed and connected"
+            return NO_FINDING, "passed; connection not tested"
+        return NO_FINDING, "passed and connected"
 
     @property
     def failed_probes(self) -> list[PastProbe]:
@@ -172,7 +182,7 @@ class ClientRow(NamedTuple):
         hsms = {probe.hsm_id for probe in self.probes}
         failed = self.failed_probes
         reached = hsms - {probe.hsm_id for probe in failed}
-        mark = Mark.REPORTED
+        mark = NO_FINDING
         if failed:
             mark = failed[0].verdict.mark
         return mark, f"{len(reached)}/{len(hsms)}", min(probe.at for probe in self.probes)
@@ -187,16 +197,21 @@ class ClientRow(NamedTuple):
         if not levels:
             return None
         if levels == {FindingLevel.OK}:
-            return Mark.REPORTED, "connected", self.reading.at
+            return NO_FINDING, "connected", self.reading.at
         return min((level.mark for level in levels), key=rank), "failed", self.reading.at
 
     @property
     def mark(self) -> Mark:
-        """Return the worse of its check and its last test."""
+        """Return its sign, which is no better than its check and its last test."""
         marks = [self.configuration[0]]
         if test := self.last_test:
             marks.append(test[0])
-        return min(marks, key=rank)
+        return sign_of(client_subject(self.name), self.known, min(marks, key=rank))
+
+    @property
+    def problem(self) -> Problem | None:
+        """Return the worst problem that the status has with it."""
+        return next(filter(client_subject(self.name), self.known.problems), None)
 
     @property
     def fix(self) -> Fix:
@@ -254,7 +269,7 @@ def clients_verdict(rows: Sequence[ClientRow]) -> tuple[Mark, str, str]:
     says = f"No problems found on {counted(len(readable), 'client')}"
     if unchecked := len(rows) - len(readable):
         says += f"; {unchecked} without an SSH host not checked"
-    return Mark.REPORTED, "passed", says
+    return NO_FINDING, "passed", says
 
 
 def path_problems(problems: Iterable[Problem], host: str) -> list[Problem]:

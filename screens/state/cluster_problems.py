@@ -5,6 +5,12 @@ from __future__ import annotations
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import state_word
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+    everything,
+    hsm_subject,
+    sign_of,
+)
 from hsmctl.screens.state.sync_check import SyncCheck
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
@@ -44,7 +50,11 @@ def causes_of(cluster: Cluster, fleet: FleetState) -> list[Problem]:
 
 def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Problem]:
     """Return the cluster's problems that concern this HSM, worst first."""
-    return [problem for problem in problems_of(cluster, fleet) if name in problem.hsms]
+    return [
+        problem
+        for problem in filter(hsm_subject(name), problems_of(cluster, fleet))
+        if problem.hsms or problem.remedy.repair
+    ]
 
 
 def waiting_mark(fleet: FleetState) -> Mark:
@@ -54,17 +64,18 @@ def waiting_mark(fleet: FleetState) -> Mark:
 
 def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
     """Return the symbol of a cluster: its worst problem, or how well its state is known. None is good too soon."""
-    if problems := causes_of(cluster, fleet):
-        return problems[0].mark
+    known = fleet.known_problems(cluster)._replace(problems=causes_of(cluster, fleet))
+    if known.problems:
+        return sign_of(everything, known)
     check = fleet.check(cluster).current
     # What a check of the evidence found is among the problems, unless it was repaired since.
     if check.coverage or (check.report is None and fleet.is_checked(cluster)):
-        mark = Mark.REPORTED
+        seen = NO_FINDING
     else:
-        mark = check_mark(check)
-    if cluster.cluster_id in fleet.statuses or rank(mark) < rank(Mark.PENDING):
-        return mark
-    return waiting_mark(fleet)
+        seen = check_mark(check)
+    if cluster.cluster_id not in fleet.statuses and rank(seen) >= rank(Mark.PENDING):
+        seen = waiting_mark(fleet)
+    return sign_of(everything, known, seen)
 
 
 def check_mark(check: SyncCheck) -> Mark:
@@ -83,14 +94,21 @@ def check_mark(check: SyncCheck) -> Mark:
 
 def hsm_marks(cluster: Cluster, fleet: FleetState) -> dict[str, Mark]:
     """Return the symbol of each HSM: the worst of its state, its problems, and what its keys showed."""
-    return {hsm.hsm_id: _hsm_mark(hsm, cluster, fleet) for hsm in cluster.hsms}
+    known = fleet.known_problems(cluster)
+    return {
+        hsm.hsm_id: sign_of(hsm_subject(hsm.hsm_id), known, _seen_of_hsm(hsm, cluster, fleet)) for hsm in cluster.hsms
+    }
 
 
-def _hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
+def _seen_of_hsm(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
     if hsm.state is not HsmState.ACTIVE:
         return hsm.state.mark
     marks = [replica_mark(hsm.hsm_id, fleet.check(cluster))]
-    marks += (problem.mark for problem in problems_of(cluster, fleet) if problem.concerns(hsm.hsm_id))
+    for problem in problems_of(cluster, fleet):
+        cut_off_ids = problem.path.cut_off_hsms
+        # A client that reaches no HSM says nothing against this one.
+        if hsm.hsm_id in cut_off_ids and len(cut_off_ids) < len(cluster.hsms):
+            marks.append(problem.mark)
     if cluster.cluster_id not in fleet.statuses:
         marks.append(waiting_mark(fleet))
     return min(marks, key=rank)
@@ -106,7 +124,7 @@ def replica_mark(name: str, check: SyncCheck) -> Mark:
     """Return the symbol of a replica: its worst key, or the result of the whole check if all keys are fine."""
     reading = check.reading(name)
     if check.judgement is None or reading is None:
-        return Mark.PENDING if name in check.waiting_for else Mark.REPORTED
+        return Mark.PENDING if name in check.waiting_for else NO_FINDING
     return check.judgement.report.replica_mark(reading, check.judgement.worst.get(name, Cell.PROVED))
 
 

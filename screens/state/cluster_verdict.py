@@ -12,14 +12,20 @@ from hsmctl.screens.state.cluster_problems import (
     check_mark,
     cluster_mark,
     hsm_marks,
-    problems_of,
     waiting_mark,
 )
-from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.last_known import KnownCluster, LastKnown
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.problem_screens import screen_of
 from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+    Subject,
+    area_subject,
+    deciding_problem,
+    sign_of,
+)
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED
 
 from hsmctl.aws.cluster import Cluster
@@ -51,6 +57,7 @@ class Verdict(NamedTuple):
 
 
 STOPPED = Verdict(Mark.UNREADABLE, "stopped", "The lab is not running")
+_OLD = Verdict(Mark.UNPROVEN, "outdated", "The status is not current. Press r to read it again.")
 
 
 def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
@@ -73,6 +80,8 @@ def cluster_verdict(cluster: Cluster, fleet: FleetState) -> Verdict:
     hsms = f"{counted(len(cluster.hsms), 'HSM')} in {counted(len({hsm.zone for hsm in cluster.hsms}), 'AZ')}"
     if mark.tone is Tone.GOOD:
         return Verdict(mark, "healthy", f"No problems found on {hsms}")
+    if cluster.cluster_id in fleet.old_statuses:
+        return _OLD
     if mark is Mark.PENDING:
         return Verdict(mark, "checking", f"Reading metrics, keys, users and the network of {hsms}")
     if passed_at := fleet.passed_at(cluster):
@@ -91,18 +100,14 @@ def problem_verdict(problem: Problem) -> Verdict:
     return Verdict(problem.mark, problem_word(problem), sentence(problem.summary or problem.says))
 
 
-def worse_verdict(own: tuple[Mark, str, str], problems: Sequence[Problem]) -> Verdict:
-    """Return a screen's verdict on what it has read, or that of the first of its problems if that is worse.
-
-    A warning that the screen has seen itself gives way only to a failure, and not to something unknown.
-    """
-    verdict = Verdict(*own)
-    if not problems or verdict.mark.tone is Tone.BAD:
-        return verdict
-    worst = problems[0]
-    if worst.mark is Mark.BAD or (verdict.mark.tone is not Tone.WARN and rank(worst.mark) < rank(verdict.mark)):
-        return problem_verdict(worst)
-    return verdict
+def verdict_of(subject: Subject, known: KnownProblems, seen: tuple[Mark, str, str]) -> Verdict:
+    """Return the sign of a subject with its words. `seen` is a screen's verdict on what it has read itself."""
+    own = Verdict(*seen)
+    if problem := deciding_problem(subject, known, own.mark):
+        return problem_verdict(problem)
+    if sign_of(subject, known, own.mark) is own.mark:
+        return own
+    return _OLD
 
 
 def problem_word(worst: Problem) -> str:
@@ -186,7 +191,8 @@ def _hsm_count(cluster: Cluster, mark: Mark | None) -> str:
 
 
 def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTopic) -> Mark | None:
-    marks = [problem.mark for problem in problems_of(cluster, fleet) if screen_of(problem) == screen]
+    known = fleet.known_problems(cluster)
+    marks = [problem.mark for problem in filter(area_subject(screen), known.problems)]
     status = fleet.statuses.get(cluster.cluster_id)
     if status is None:
         return min(marks, key=rank, default=waiting_mark(fleet))
@@ -194,16 +200,19 @@ def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTo
         marks.append(finding.mark)
     if topic is StatusTopic.REACH and status.facts and all(mark.tone is Tone.GOOD for mark in marks):
         marks += (probe.verdict.mark for probe in failed_probes(status.facts))
-    return min(marks, key=rank, default=None)
+    if not marks:
+        return None
+    return sign_of(area_subject(screen), known, min(marks, key=rank))
 
 
 def _keys_mark(cluster: Cluster, fleet: FleetState) -> Mark | None:
-    for problem in problems_of(cluster, fleet):
-        if screen_of(problem) == "sync":
-            return problem.mark
+    known = fleet.known_problems(cluster)
+    keys = area_subject("sync")
     check = fleet.check(cluster).current
+    if any(map(keys, known.problems)):
+        return sign_of(keys, known)
     if fleet.is_checked(cluster):
-        return Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else Mark.REPORTED
+        return sign_of(keys, known, Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else NO_FINDING)
     if check.running:
         return Mark.PENDING
     if cluster.state.in_service and cluster.active_hsms:

@@ -55,6 +55,8 @@ STATUS_EVERY = 300.0
 """Age in seconds from which the status is read again automatically."""
 _METRICS_EVERY = 60.0
 """The same while a new HSM has no metrics."""
+_OLD_STATUS = timedelta(minutes=10)
+"""Age from which the status supports no tick, as when the refresh is paused."""
 CHECK_EVERY = timedelta(seconds=60)
 """Age from which a lab cluster is checked again automatically."""
 
@@ -492,11 +494,23 @@ class ContextSession:
             return self._is_outdated(cluster.cluster_id)
         return check.ended is None or self.connection.clock.now() - check.ended >= CHECK_EVERY
 
+    def notice_age(self) -> None:
+        """Take the ticks away once the status has become old."""
+        if self._old_statuses(self.fleet) != self.fleet.old_statuses:
+            self._set_fleet(self.fleet)
+
+    def _old_statuses(self, fleet: FleetState) -> frozenset[str]:
+        now = self.connection.clock.now()
+        is_too_old = fleet.status_read_at is not None and now - fleet.status_read_at > _OLD_STATUS
+        if is_too_old or fleet.error or fleet.status_error:
+            return frozenset(cluster.cluster_id for cluster in fleet.clusters or ())
+        return frozenset()
+
     def _set_fleet(self, fleet: FleetState) -> None:
         if fleet.clusters is not None:
             fleet = self._facts.judge(fleet, self.connection.context, self.connection.clock.now())
-        self.fleet = fleet
-        self._publish(fleet)
+        self.fleet = fleet._replace(old_statuses=self._old_statuses(fleet))
+        self._publish(self.fleet)
 
     def _set_check(self, cluster: Cluster, check: SyncCheck) -> None:
         self._set_fleet(self.fleet._replace(checks={**self.fleet.checks, cluster.cluster_id: check}))

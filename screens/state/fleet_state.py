@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -20,6 +20,15 @@ if TYPE_CHECKING:
     from hsmctl.sync.rules.repair_list import FinishedRepair
 
 _NONE: Mapping[str, Any] = MappingProxyType({})
+
+
+class KnownProblems(NamedTuple):
+    """What signs are derived from."""
+
+    problems: Sequence[Problem] = ()
+    """Worst first."""
+    is_old: bool = False
+    """Whether they were read too long ago for anything to count as healthy, or cannot be read again."""
 
 
 class FleetState(NamedTuple):
@@ -55,6 +64,8 @@ class FleetState(NamedTuple):
     """When these findings were read."""
     status_error: HsmctlError | None = None
     """Why they could not be read the last time."""
+    old_statuses: frozenset[str] = frozenset()
+    """The ids of the clusters whose status is too old for anything to count as healthy, or cannot be read again."""
     unread: tuple[Problem, ...] = ()
     """Contexts and regions that could not be read, if several are shown together."""
     awaited: int = 0
@@ -96,6 +107,12 @@ class FleetState(NamedTuple):
     def unread_runs(self) -> list[RunningChange]:
         """Return the changes from here that are running, or that ended after the clusters were read."""
         return [run for run in self.runs if run.ended is None or (self.read_at and run.ended > self.read_at)]
+
+    def known_problems(self, cluster: Cluster | None) -> KnownProblems:
+        """Return the problems of a cluster, with their age; none without a cluster."""
+        if cluster is None:
+            return KnownProblems()
+        return KnownProblems(self.problems.get(cluster.cluster_id, ()), cluster.cluster_id in self.old_statuses)
 
     def check(self, cluster: Cluster | None) -> SyncCheck:
         """Return the last check of a cluster, or an empty one; without a cluster, that of the context's tokens."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of
+from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of, problems_of_hsm
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.mark_rank import rank
 
@@ -53,7 +53,7 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
 
     def figures(hsm: Hsm) -> HsmFigures:
         name = hsm.hsm_id
-        own_problems = [problem for problem in problems if hsm.hsm_id in problem.hsms]
+        own_problems = problems_of_hsm(cluster, name, fleet)
         if name in keys and own_problems:
             behind = max(keys.values()) - keys[name]
         else:
@@ -65,9 +65,6 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
             state = _problem_state(own_problems[0], behind)
         elif hsm.state is HsmState.ACTIVE and blocked_paths:
             state = _blocked_state(blocked_paths)
-            # A client that reaches no HSM says nothing against this one.
-            if any(len(path.path.cut_off_hsms) < len(cluster.hsms) for path in blocked_paths):
-                mark = blocked_paths[0].mark
         elif hsm.state is HsmState.ACTIVE and mark in (Mark.UNREADABLE, Mark.UNPROVEN):
             state = "unknown"
         users = None

@@ -11,8 +11,16 @@ from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
+from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+    deciding_problem,
+    key_subject,
+    sign_of,
+    tab_subject,
+)
 from hsmctl.screens.state.sync_check import SyncCheck
 
 from hsmctl.aws.cluster import Cluster
@@ -37,7 +45,7 @@ from hsmctl.key.rules.lint import KeyRecords, LintOptions, judge
 from hsmctl.key.rules.lint_rules import Doubt, Violation
 from hsmctl.key.rules.sharing import Reports, reports_of, users_of
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.status.rules.problem import Cause, Problem
+from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
@@ -103,7 +111,8 @@ _MISSING = KeySync(Mark.BAD, "not on every HSM", "Missing on at least one HSM", 
 _COPYING = KeySync(Mark.PENDING, "being copied", "It is new, and AWS is copying it to the other HSMs", _CLI)
 _NEW_OR_MISSING = KeySync(Mark.UNREADABLE, "not on every HSM", "Not on every HSM, perhaps because it is new")
 _NO_KEYS = (ObjectClass.CERTIFICATE, ObjectClass.DATA)
-NOT_COMPARED = KeySync(Mark.REPORTED, "no findings", "")
+_NO_PROBLEMS = KnownProblems()
+NOT_COMPARED = KeySync(NO_FINDING, "no findings", "")
 """A token outside a cluster need not have the keys of any other, so its keys lack nothing until they are compared."""
 
 
@@ -264,7 +273,7 @@ def key_rows(
     listing: Listing,
     check: SyncCheck,
     cli: CliListing | None,
-    problems: Sequence[Problem] = (),
+    known: KnownProblems = _NO_PROBLEMS,
 ) -> KeyRows:
     """Join the listing with the last check and with cloudhsm-cli's reports. Keys that only other HSMs have count."""
     all_keys = with_reported_keys(listing, cli.listing) if cli else visible_keys(listing)
@@ -297,21 +306,28 @@ def key_rows(
     noun = "HSM" if compared_hsms else "token"
     sync_by_cells: dict[tuple[Cell, ...], KeySync] = {}  # most keys have the same cells
 
-    named = {name: problem for problem in problems if problem.sync_finding for name in problem.sync_finding.references}
+    known = known._replace(problems=list(filter(tab_subject("key"), known.problems)))
+    named = {
+        name: problem for problem in known.problems if problem.sync_finding for name in problem.sync_finding.references
+    }
     is_listing_newer = bool(cli and cli.at and check.at and cli.at > check.at)
     was_just_listed = bool(evidence and evidence.keys is not None and check.at and now - check.at < SETTLED)
 
     def sync_of(key: Key, report: ReportedKey | None) -> KeySync:
         """Return a key's sync state. It keeps its tick only while no newer listing or open problem contradicts it."""
         sync = checked_sync(key, report)
-        if report is None or sync.mark.tone is not Tone.GOOD:
+        if sync.mark.tone is not Tone.GOOD:
             return sync
-        if is_listing_newer and (difference := _of_report(report, _MISSING)):
+        if report and is_listing_newer and (difference := _of_report(report, _MISSING)):
             return difference
-        problem = named.get(report.reference)
-        if problem and problem.mark is not Mark.PENDING:
-            return KeySync(problem.mark, "unresolved", problem.says, "Found by a sync check")
-        return sync
+        subject = key_subject(str(key.identity), [report.reference] if report else [])
+        mark = sign_of(subject, known, sync.mark)
+        if problem := deciding_problem(subject, known, sync.mark):
+            brief = problem.brief if mark is Mark.PENDING else "unresolved"
+            return KeySync(mark, brief, problem.says, "Found by a sync check")
+        if mark is sync.mark:
+            return sync
+        return KeySync(mark, "outdated", "The status is not current", sync.source)
 
     def checked_sync(key: Key, report: ReportedKey | None) -> KeySync:
         if row := compared.get(key.identity):
@@ -465,4 +481,4 @@ def _everywhere(count: int, source: str, noun: str = "HSM") -> KeySync:
         where = f"all {count} {noun}s"
     else:
         where = f"the only {noun}"
-    return KeySync(Mark.REPORTED, f"on {where}", f"On {where}", source)
+    return KeySync(NO_FINDING, f"on {where}", f"On {where}", source)

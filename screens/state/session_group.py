@@ -11,7 +11,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.lab_session import LabSession
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.shell_commands import for_shell
@@ -114,6 +114,11 @@ class SessionGroup:
             self._problems = fleet, all_problems(fleet._replace(unread=(*fleet.unread, *self._token_problems())))
         return self._problems[1]
 
+    @property
+    def known_problems(self) -> KnownProblems:
+        """Return the same problems with their age."""
+        return KnownProblems(self.problems, bool(self.fleet.old_statuses))
+
     def _token_problems(self) -> Iterable[Problem]:
         """Yield what comparisons of tokens have found. Where there are clusters, their checks name the same."""
         open_sync = Fix(says="Open Sync with enter; delete no copy")
@@ -174,6 +179,7 @@ class SessionGroup:
             holds=_first(fleet.holds for fleet in fleets),
             problems=_first(fleet.problems for fleet in fleets),
             statuses=_first(fleet.statuses for fleet in fleets),
+            old_statuses=frozenset().union(*(fleet.old_statuses for fleet in fleets)),
             runs=tuple(sorted(chain.from_iterable(fleet.runs for fleet in fleets), key=lambda run: run.began)),
             awaited=sum(not fleet.answered for fleet in fleets),
             unread=tuple(self._unread()),

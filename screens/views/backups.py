@@ -13,7 +13,7 @@ from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import sentence
-from hsmctl.screens.state.cluster_verdict import problem_word
+from hsmctl.screens.state.cluster_verdict import problem_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command
 from hsmctl.screens.state.command_list import FILTER
 from hsmctl.screens.state.context_session import ContextSession
@@ -220,9 +220,11 @@ class BackupsScreen(ClusterBaseScreen):
         if self.cluster.backup_retention_days:
             retention = f"Kept for {self.cluster.backup_retention_days} days"
         if problem := self.problem:
-            return verdict_lines(problem.mark, problem_word(problem), sentence(problem.says), width, retention)
+            return verdict_lines(*problem_verdict(problem), width, retention)
         if finding:
-            return verdict_lines(finding.mark, "current", sentence(finding.says), width, retention)
+            return verdict_lines(
+                *self.banner_verdict((finding.mark, "current", sentence(finding.says))), width, retention
+            )
         if status:
             return verdict_lines(Mark.UNPROVEN, "not due", "CloudHSM makes no backups in this state", width, retention)
         return verdict_lines(Mark.PENDING, "checking", "Reading the backups", width)

@@ -25,10 +25,10 @@ from hsmctl.screens.state.client_rows import (
     read_probes,
 )
 from hsmctl.screens.state.cluster_problems import problems_of
-from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import UiCommand, form_command, report_command
 from hsmctl.screens.state.command_list import DESCRIBE, FIX, PROBE, SHELL
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.hints import error_hint, error_text
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
@@ -196,7 +196,7 @@ class ClientsScreen(BaseScreen):
         note = ""
         if self._readings.awaited:
             note = "checking…"
-        verdict = worse_verdict(clients_verdict(rows), self.subject_problems())
+        verdict = self.banner_verdict(clients_verdict(rows))
         self.verdict.draw(lambda room: verdict_lines(*verdict, room.width, note))
         self.detail.update()
 
@@ -270,10 +270,12 @@ class ClientsScreen(BaseScreen):
             given = given_clusters(connection, self.fleet.clusters or (), entry.name)
             row = ClientRow(entry, given, self._readings.outcomes.get(entry.name))
             stored = (probe for cluster in row.clusters for probe in self._probes.get(cluster.cluster_id, ()))
-            problems = (problem for cluster in row.clusters for problem in problems_of(cluster, self.fleet))
+            problems = [problem for cluster in row.clusters for problem in problems_of(cluster, self.fleet)]
+            problems.sort(key=lambda problem: problem.severity.rank)
             yield row._replace(
                 probes=[probe for probe in stored if probe.client == entry.name],
                 path_problems=path_problems(problems, entry.name),
+                known=KnownProblems(problems, bool(self.fleet.old_statuses)),
             )
 
     async def _check(self, connection: Connection, host: str) -> HostReading:

@@ -11,11 +11,13 @@ from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import UiCommand, form_command
 from hsmctl.screens.state.command_list import COPY, FILTER, FIX, REFRESH
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+)
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
@@ -256,7 +258,7 @@ class KmsScreen(BaseScreen):
             yield from verdict_lines(Mark.UNREADABLE, "incomplete", counts, width)
         else:
             word = "healthy" if self.lines.rows.items else "not used"
-            yield from verdict_lines(*worse_verdict((Mark.REPORTED, word, counts), self.subject_problems()), width)
+            yield from verdict_lines(*self.banner_verdict((NO_FINDING, word, counts)), width)
         for unknown in keys.unknown:
             yield from note_lines(sign(Mark.UNREADABLE), unknown, width)
 

@@ -15,15 +15,19 @@ from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
 from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import event_mark, event_title
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.shared_forms import FAILED_LOGINS, RESET_LOGIN
+from hsmctl.screens.state.signs import (
+    sign_of,
+    user_subject,
+)
 from hsmctl.screens.views.cluster.details import change_lines
 from hsmctl.screens.views.timeline.recent_events import read_recent_events
+from hsmctl.screens.widgets.approval_text import approval_dots, signature_lines, time_left_span
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading, note_lines
@@ -49,9 +53,6 @@ from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, Trouble
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.timeline import EventSource, Timeline
-
-SOON = timedelta(minutes=2)
-"""Time left from which the countdown is red."""
 
 
 def quorum_lines(state: QuorumState) -> Iterator[Spans]:
@@ -101,12 +102,12 @@ def token_lines(tokens: Sequence[QuorumToken] | None, read_at: datetime, now: da
             life = timedelta(seconds=token.seconds)
         else:
             life = TOKEN_LIFE
-        words = f" {token.service} for {token.user}  {_dots(token.approvals or 0, token.required or 0)}  "
+        words = f" {token.service} for {token.user}  {approval_dots(token.approvals or 0, token.required or 0)}  "
         yield (
             (" Open              ", TextRole.MUTED),
             sign(Mark.PENDING),
             (words, TextRole.PLAIN),
-            _time_left(read_at + life - now),
+            time_left_span(read_at + life - now),
         )
 
 
@@ -114,16 +115,7 @@ def approval_file_lines(path: str, bundle: ApprovalBundle, approvers: Sequence[s
     """Show what a file asks approval for, who has signed, who can still sign, and the time left."""
     missing = bundle.needs - len(bundle.signers)
     yield heading("Approval", path)
-    yield (" Asked             ", TextRole.MUTED), (f"{bundle.asked_by}: {bundle.says}", TextRole.STRONG)
-    yield (" On                ", TextRole.MUTED), (bundle.cluster_id, TextRole.PLAIN)
-    signed = f" {', '.join(bundle.signers) or 'none yet'}   {_dots(len(bundle.signers), bundle.needs)}"
-    mark = Mark.REPORTED if missing <= 0 else Mark.PENDING
-    yield (
-        (" Signed            ", TextRole.MUTED),
-        sign(mark),
-        (signed, TextRole.PLAIN),
-    )
-    yield (" Left              ", TextRole.MUTED), _time_left(bundle.expires_at - now)
+    yield from signature_lines(bundle, now)
     if missing > 0 and bundle.expires_at > now:
         others = ", ".join(name for name in approvers if name not in bundle.signers) or "an approver"
         yield (" Next              ", TextRole.MUTED), (f"type :approve, or send the file to {others}", TextRole.ACCENT)
@@ -132,20 +124,6 @@ def approval_file_lines(path: str, bundle: ApprovalBundle, approvers: Sequence[s
 def _quorum_values_text(by_service: Mapping[str, int | None]) -> str:
     words = {service: _quorum_value_text(value) for service, value in by_service.items()}
     return ", ".join(f"{service} {word}" for service, word in words.items()) or "none"
-
-
-def _dots(given: int, wanted: int) -> str:
-    """Show progress as dots and as numbers."""
-    return f"{'●' * given}{'○' * max(0, wanted - given)} {given} of {wanted or '?'}"
-
-
-def _time_left(left: timedelta) -> tuple[str, TextRole]:
-    """Show the time left."""
-    if left <= timedelta():
-        return "expired: request it again", TextRole.BAD
-    minutes, seconds = divmod(int(left.total_seconds()), 60)
-    time_role = TextRole.BAD if left < SOON else TextRole.WARN
-    return f"{minutes}:{seconds:02d} left at most", time_role
 
 
 CREATE = form_command("create_user", "create a user on all HSMs", "user", "create")._replace(key="plus", label="create")
@@ -290,12 +268,10 @@ class UserScreen(ClusterBaseScreen):
         self.users.redraw()
 
     def _problem_of(self, user: HsmUser) -> Problem | None:
-        return next((problem for problem in self.subject_problems() if problem.about == user.name), None)
+        return next(filter(user_subject(user.name), self.known_problems.problems), None)
 
     def _name_cell(self, user: HsmUser) -> Spans:
-        mark = user.mark
-        if user.healthy and (problem := self._problem_of(user)):
-            mark = problem.mark
+        mark = sign_of(user_subject(user.name), self.known_problems, user.mark)
         return sign(mark), (f" {user.name}", TextRole.PLAIN)
 
     def update_header(self) -> None:
@@ -361,7 +337,7 @@ class UserScreen(ClusterBaseScreen):
     def _verdict(self, listing: UserListing, width: int) -> list[Spans]:
         if listing.epoch != self.session.epoch:
             return verdict_lines(Mark.PENDING, "reading", "Reading the users again after a change", width)
-        return _verdict(listing, self.subject_problems(), width)
+        return _banner_lines(listing.users, self.banner_verdict(_users_verdict(listing.users)), width)
 
     def _read_activity_if_shown(self, _: UserListing) -> None:
         if self.has_class("-tall"):
@@ -407,19 +383,18 @@ class UserScreen(ClusterBaseScreen):
             yield from quorum_lines(listing.quorum)
 
 
-def _verdict(listing: UserListing, problems: Sequence[Problem], width: int) -> list[Spans]:
-    users = listing.users
-    troubled_users = [user for user in users.users if not user.healthy]
-    source = f"Reported by {users.host} for {connected_hsms(users.connected, users.active)}"
+def _users_verdict(users: Users) -> tuple[Mark, str, str]:
     mark = users.mark
-    if troubled_users:
+    if troubled_users := [user for user in users.users if not user.healthy]:
         word = "failed" if mark is Mark.BAD else "unknown"
-        verdict = mark, word, f"{counted(len(troubled_users), 'user')} with problems"
-    elif mark is Mark.PARTIAL:
-        verdict = mark, "incomplete", "The users agree on the connected HSMs"
-    else:
-        verdict = mark, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
-    verdict = worse_verdict(verdict, problems)
+        return mark, word, f"{counted(len(troubled_users), 'user')} with problems"
+    if mark is Mark.PARTIAL:
+        return mark, "incomplete", "The users agree on the connected HSMs"
+    return mark, "passed", f"{counted(len(users.users), 'user')}, the same on every HSM"
+
+
+def _banner_lines(users: Users, verdict: tuple[Mark, str, str], width: int) -> list[Spans]:
+    source = f"Reported by {users.host} for {connected_hsms(users.connected, users.active)}"
     if width >= 116:
         return verdict_lines(*verdict, width, source)
     return [*verdict_lines(*verdict, width), ((f" {source}", TextRole.MUTED),)]

@@ -6,8 +6,13 @@ from datetime import datetime, timedelta
 
 from hsmctl.screens.state.cluster_problems import check_mark, hsm_marks, hsm_problem, replica_mark
 from hsmctl.screens.state.context_session import ShownToken
-from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.signs import (
+    hsm_subject,
+    sign_of,
+    tab_subject,
+)
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.tiles import Tile
@@ -25,9 +30,9 @@ STALE = timedelta(minutes=5)
 """Age from which a result is dimmed."""
 
 
-def result_cell(check: SyncCheck, now: datetime) -> Spans:
+def result_cell(check: SyncCheck, known: KnownProblems, now: datetime) -> Spans:
     """Show the result in a table cell."""
-    mark = check_mark(check)
+    mark = sign_of(tab_subject("sync"), known, check_mark(check))
     stale = check.at is not None and now - check.at >= STALE
     words_role = TextRole.MUTED if stale else TextRole.PLAIN
     return sign(mark), (f" {result_words(check)}", words_role)
@@ -157,12 +162,18 @@ def hsm_tiles(cluster: Cluster, fleet: FleetState) -> list[Tile]:
     ]
 
 
-def replica_tiles(check: SyncCheck) -> list[Tile]:
+def replica_tiles(check: SyncCheck, known: KnownProblems) -> list[Tile]:
     """Return a tile for each replica of a check."""
     replicas = ((replica.name, replica.group) for replica in check.replicas)
     reasons = check.judgement.reasons if check.judgement else {}
     return [
-        Tile(mark=replica_mark(name, check), name=name, group=group, note=_note(check, name), why=reasons.get(name, ""))
+        Tile(
+            mark=sign_of(hsm_subject(name), known, replica_mark(name, check)),
+            name=name,
+            group=group,
+            note=_note(check, name),
+            why=reasons.get(name, ""),
+        )
         for name, group in replicas
     ]
 

@@ -158,7 +158,7 @@ class ClusterScreen(ClusterBaseScreen):
             return verdict_lines(*cluster_verdict(cluster, self.fleet), room.width)
         zones = counted(len({hsm.zone for hsm in cluster.hsms}), "AZ")
         word = "checking" if mark is Mark.PENDING else "active"
-        return verdict_lines(mark, word, f"{count} in {zones}", room.width)
+        return verdict_lines(*self.banner_verdict((mark, word, f"{count} in {zones}")), room.width)
 
     def _detail(self, room: Size) -> list[Spans]:
         """Describe the changes in progress and the selected HSM."""

@@ -7,13 +7,20 @@ from datetime import datetime
 from typing import cast
 
 from hsmctl.screens.state.cluster_problems import causes_of, check_mark, cluster_mark, problems_of
-from hsmctl.screens.state.cluster_verdict import Verdict, checked_earlier, problem_word
+from hsmctl.screens.state.cluster_verdict import Verdict, checked_earlier, problem_word, verdict_of
 from hsmctl.screens.state.context_session import ShownToken
-from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.problem_screens import is_subject_of
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+    everything,
+    sign_of,
+    tab_subject,
+    topic_subject,
+)
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.check_verdict import result_age, result_cell, token_status
@@ -95,9 +102,10 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
                 if is_subject_of("sync", problem):
                     word = "unresolved" if problem.mark is Mark.BAD else problem_word(problem)
                     return sign(problem.mark), (f" {word}", TextRole.PLAIN)
+        known = sessions.fleet.known_problems(cluster)
         if is_unchecked and sessions.fleet.is_checked(cluster):
-            return sign(Mark.REPORTED), (" no differences", TextRole.PLAIN)
-        return result_cell(own_check, now())
+            return sign(sign_of(tab_subject("sync"), known)), (" no differences", TextRole.PLAIN)
+        return result_cell(own_check, known, now())
 
     return (
         TableColumn(heading=("CLUSTER",), text=cluster_name, draw=mark, width=10, grows=True),
@@ -126,7 +134,7 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
 def fleet_verdict(fleet: FleetState, problems: Sequence[Problem], width: int) -> list[Spans]:
     """Show the verdict on all clusters; it only says what was really checked."""
     mark, word, says = _verdict(fleet, problems)
-    if mark is Mark.REPORTED and not all(_users_read(cluster, fleet) for cluster in fleet.clusters or ()):
+    if mark.tone is Tone.GOOD and not all(_users_read(cluster, fleet) for cluster in fleet.clusters or ()):
         says += "; users were not checked"
     return verdict_lines(mark, word, says, width)
 
@@ -145,7 +153,8 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> Verdict:
     if not clusters:
         return Verdict(Mark.UNPROVEN, "empty", f"No cluster in account {fleet.account or '–'}, {fleet.region or '–'}")
     if fleet.complete:
-        return Verdict(Mark.REPORTED, "healthy", f"No problems found in {total}")
+        known = KnownProblems(problems, bool(fleet.old_statuses))
+        return verdict_of(everything, known, (NO_FINDING, "healthy", f"No problems found in {total}"))
     if fleet.loading:
         return Verdict(Mark.PENDING, "checking", f"Reading metrics, keys, users and the network of {total}")
     if passed_at := fleet.oldest_pass:
@@ -211,7 +220,7 @@ def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: i
         if finding is None or finding.cause is Cause.NOT_USED:
             return (("–", TextRole.MUTED),)
         bad = finding.severity is not StatusSeverity.OK
-        mark = finding.mark
+        mark = sign_of(topic_subject(topic), sessions.fleet.known_problems(cluster), finding.mark)
         brief = finding.brief if len(finding.brief) <= width - 2 else ""
         if bad and mark is not Mark.UNREADABLE:
             brief_role = role(mark)

@@ -135,7 +135,7 @@ def client_lines(reachability: Reachability | HsmctlError | None, hsm_id: str, w
             why = ""
             if pair.primary:
                 why = f": {pair.primary.sentence}"
-            says = f"{reachability.client_name(pair)}  tcp/{pair.port} IPv{pair.family}  {pair.verdict}{why}"
+            says = f"from {reachability.client_name(pair)}  tcp/{pair.port} IPv{pair.family}  {pair.verdict}{why}"
             yield from note_lines(sign(reachability.mark(pair)), says, width)
         if not pairs:
             yield from note_lines(sign(Mark.UNPROVEN), "No path is known; 5 shows the network", width)

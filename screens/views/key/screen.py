@@ -14,10 +14,10 @@ from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
 from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.key_actions import NEEDED_USES, why_unfit_for
 from hsmctl.screens.state.key_rows import (
     CliListing,
@@ -32,6 +32,9 @@ from hsmctl.screens.state.key_rows import (
 )
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.shared_forms import MECHANISMS, TEST_TOKEN
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+)
 from hsmctl.screens.state.sync_check import CheckOptions
 from hsmctl.screens.views.key.details import key_lines, lint_fix
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -282,7 +285,7 @@ class KeyScreen(ClusterOrTokenScreen):
         self._rows = KeyRows()
         self._joined: tuple[object, object] = None, None
         """The results of the check that the rows show."""
-        self._joined_problems: Sequence[Problem] = ()
+        self._joined_problems = KnownProblems()
         self._gaps_at_report: set[Hashable] = set()
         self._reports: CliListing | HsmctlError | None = None
         self._reports_activity = Activity()
@@ -358,8 +361,11 @@ class KeyScreen(ClusterOrTokenScreen):
         """Show what a new check has found, and the keys that problems name."""
         check = self.check.current
         has_new_result = check.judgement is not self._joined[0] or check.coverage is not self._joined[1]
-        if not check.running and (has_new_result or self.subject_problems() != self._joined_problems):
+        if not check.running and (has_new_result or self._key_problems() != self._joined_problems):
             self._join()
+
+    def _key_problems(self) -> KnownProblems:
+        return self.known_problems._replace(problems=self.subject_problems())
 
     def _gaps(self) -> set[Hashable]:
         """Return the problems with the key counts. Only a later listing can show which key they are about."""
@@ -625,7 +631,7 @@ class KeyScreen(ClusterOrTokenScreen):
         if reports and not self._gaps() <= self._gaps_at_report:
             reports = reports._replace(connected=0)  # it still names the owners, but speaks for no HSM
         self._joined = check.judgement, check.coverage
-        problems = self.subject_problems()
+        problems = self._key_problems()
         self._joined_problems = problems
         join = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports, problems)
         try:
@@ -675,12 +681,12 @@ class KeyScreen(ClusterOrTokenScreen):
             lint_mark = Mark.BAD if failed else Mark.ATTENTION
             verdict = lint_mark, "lint", says
         elif rows.rows and self.cluster is None:
-            verdict = Mark.REPORTED, "passed", self._passed_on_token()
+            verdict = NO_FINDING, "passed", self._passed_on_token()
         elif rows.left_out and rows.left_out == len(rows.rows):
             verdict = Mark.UNPROVEN, "not compared", "A sync check compares only keys, and there are none"
         elif rows.left_out and rows.left_out == unchecked:
             says = f"Every HSM has these keys; {counted(rows.left_out, 'other object')} not compared"
-            verdict = Mark.REPORTED, "passed", says
+            verdict = NO_FINDING, "passed", says
         elif unchecked and (self.check.running or is_asking):
             verdict = Mark.PENDING, "checking", "Checking that every HSM has every key"
         elif unchecked:
@@ -688,12 +694,12 @@ class KeyScreen(ClusterOrTokenScreen):
         elif copying:
             verdict = Mark.PENDING, "copying", f"AWS is still copying {counted(copying, 'new key')}"
         elif rows.rows:
-            verdict = Mark.REPORTED, "passed", "Every HSM has these keys"
+            verdict = NO_FINDING, "passed", "Every HSM has these keys"
         elif inventory.keys:
             verdict = Mark.PENDING, "reading", "Reading the keys"
         else:
             verdict = Mark.UNPROVEN, "empty", "No keys"
-        verdict = worse_verdict(verdict, self.subject_problems())
+        verdict = self.banner_verdict(verdict)
         tally = marked((mark, f"{count:,} {word}") for mark, word, count in counts if count)
         scope = (SPACE, (self._scope(listing).line, TextRole.MUTED))
         if is_asking and (progress := self._reports_activity.slowest):

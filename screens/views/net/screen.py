@@ -12,15 +12,20 @@ from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_action
 from hsmctl.screens.state.background_threads import stream
-from hsmctl.screens.state.cluster_verdict import worse_verdict
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CLIENT, CLIENTS, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
 from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.reachability import ClientPaths, Reachability
 from hsmctl.screens.state.read_network import checked_client, read_paths
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
+from hsmctl.screens.state.signs import (
+    client_subject,
+    hsm_subject,
+    sign_of,
+)
 from hsmctl.screens.views.net.links import link_lines
 from hsmctl.screens.views.net.path import cause_lines, hop_lines, path_lines, probe_words
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -61,7 +66,7 @@ _MAX_LINKS = 6
 
 
 def client_columns(
-    reachability: Reachability, zones: Mapping[str, str], chosen_hsm: str, width: int
+    reachability: Reachability, known: KnownProblems, zones: Mapping[str, str], chosen_hsm: str, width: int
 ) -> tuple[TableColumn[ClientPaths], ...]:
     """Return the columns for this width; none before the first result. `zones` gives the zone of each HSM."""
     if not reachability.pairs:
@@ -81,7 +86,7 @@ def client_columns(
             heading=("CLIENT",),
             text=lambda paths: paths.name,
             draw=lambda paths: (
-                sign(reachability.mark(reachability.worst(paths))),
+                sign(sign_of(client_subject(paths.name), known, reachability.mark(reachability.worst(paths)))),
                 (f" {paths.name}", TextRole.STRONG),
             ),
             width=client_width,
@@ -144,12 +149,15 @@ def _link(paths: ClientPaths) -> str:
     return next((pair.link for pair in paths.pairs.values() if pair.link), "")
 
 
-def target_lines(reachability: Reachability, paths: ClientPaths, cluster: Cluster, room: Size) -> Iterator[Spans]:
+def target_lines(
+    reachability: Reachability, known: KnownProblems, paths: ClientPaths, cluster: Cluster, room: Size
+) -> Iterator[Spans]:
     """Show the client's path to each HSM with its address and its connection test, worst first."""
     hsms = {hsm.hsm_id: hsm for hsm in cluster.hsms}
-    pairs = sorted(
-        (pair for pair in paths.pairs.values() if pair.hsm in hsms), key=lambda pair: rank(reachability.mark(pair))
-    )
+    marks = {
+        hsm_id: sign_of(hsm_subject(hsm_id), known, reachability.mark(pair)) for hsm_id, pair in paths.pairs.items()
+    }
+    pairs = sorted((pair for pair in paths.pairs.values() if pair.hsm in hsms), key=lambda pair: rank(marks[pair.hsm]))
     if len(pairs) < room.height:
         shown = pairs
     else:
@@ -165,9 +173,9 @@ def target_lines(reachability: Reachability, paths: ClientPaths, cluster: Cluste
         where = f"  {hsms[pair.hsm].zone[-2:]}  {addresses[pair.hsm]:<{address_width}}  ", TextRole.MUTED
         test_role = TextRole.PLAIN if reachability.answer(pair) else TextRole.MUTED
         test = probe_words(reachability, pair), test_role
-        yield SPACE, sign(reachability.mark(pair)), (f" {pair.hsm:<{name_width}}", TextRole.PLAIN), where, test
+        yield SPACE, sign(marks[pair.hsm]), (f" {pair.hsm:<{name_width}}", TextRole.PLAIN), where, test
     if rest := pairs[len(shown) :]:
-        yield SPACE, sign(reachability.mark(rest[0])), (f" {counted(len(rest), 'more HSM')}", TextRole.MUTED)
+        yield SPACE, sign(marks[rest[0].hsm]), (f" {counted(len(rest), 'more HSM')}", TextRole.MUTED)
 
 
 _EXPOSURE = EXPOSURE._replace(key="e")
@@ -217,6 +225,7 @@ class NetScreen(ClusterBaseScreen):
         self.matrix: Table[ClientPaths] = Table(
             (), lambda paths: (paths.name, paths.client, paths.port, paths.family), id="net"
         )
+        self._shown_problems = KnownProblems()
         self._verdict: tuple[Mark, str, str] | None = None
         super().__init__(session, cluster, self.matrix)
         self._path = TintedDetail()
@@ -434,8 +443,8 @@ class NetScreen(ClusterBaseScreen):
         await self.session.read_stored(cluster)
 
     def show(self) -> None:
-        """Show the tests of another view, a plan or a shell."""
-        if self._past_tests() != self._reachability.past_tests:
+        """Show the tests of another view, a plan or a shell, and the signs of new problems."""
+        if self._past_tests() != self._reachability.past_tests or self.known_problems != self._shown_problems:
             self._fill()
 
     def _past_tests(self) -> dict[tuple[str, str], PastProbe]:
@@ -462,7 +471,9 @@ class NetScreen(ClusterBaseScreen):
         self._verdict = None
         if reachability.pairs:
             self._verdict = reachability.verdict(zones)
-        self.matrix.show(reachability.client_paths, client_columns(reachability, zones, self._hsm, size.width - 2))
+        self._shown_problems = self.known_problems
+        columns = client_columns(reachability, self._shown_problems, zones, self._hsm, size.width - 2)
+        self.matrix.show(reachability.client_paths, columns)
         self.set_class(not reachability.pairs, "-empty")
         quiet = all(reachability.mark(pair).tone is Tone.GOOD for pair in reachability.pairs)
         tall = size.height >= 36
@@ -500,7 +511,7 @@ class NetScreen(ClusterBaseScreen):
             shown_note = f"{self._activity}…"
         else:
             shown_note = note
-        verdict = worse_verdict(self._verdict, self.subject_problems())
+        verdict = self.banner_verdict(self._verdict)
         return [*verdict_lines(*verdict, room.width, shown_note), *summary]
 
     @on(Table.Moved)
@@ -518,7 +529,7 @@ class NetScreen(ClusterBaseScreen):
         if paths:
             self._links_panel.entitle(f"Links of {paths.name}")
             self._targets_panel.entitle(f"From {paths.name}")
-            self._targets.draw(lambda room: target_lines(reachability, paths, self.cluster, room))
+            self._targets.draw(lambda room: target_lines(reachability, self.known_problems, paths, self.cluster, room))
         else:
             self._targets_panel.entitle("HSMs")
             self._targets.draw(lambda _: ())

@@ -7,7 +7,13 @@ from datetime import date, datetime, timedelta
 from typing import NamedTuple
 
 from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+    client_subject,
+    sign_of,
+)
 from hsmctl.screens.widgets.column import TableColumn, apart, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.plot import gauge
@@ -63,7 +69,7 @@ class ClientRow(NamedTuple):
     """Its problem, or to how many HSMs its path is allowed or was tested."""
 
 
-def client_rows(status: ClusterStatus | None) -> list[ClientRow]:
+def client_rows(status: ClusterStatus | None, known: KnownProblems) -> list[ClientRow]:
     """Return the clients whose path was analysed or that have a problem, worst first."""
     if status is None or status.facts is None:
         return []
@@ -79,11 +85,11 @@ def client_rows(status: ClusterStatus | None) -> list[ClientRow]:
             state = _path_state(facts, reach, name)
         else:
             state = _NOT_CONNECTED.get(worst_problems[name].cause, worst_problems[name].brief)
-        mark = problem.mark if problem else Mark.REPORTED
+        seen = NO_FINDING
         if problem is None and name in failed_tests:  # the problem is that of the HSM
-            mark = failed_tests[name].verdict.mark
+            seen = failed_tests[name].verdict.mark
             state = "test failed"
-        rows.append(ClientRow(name, mark, links.get(name, ""), state))
+        rows.append(ClientRow(name, sign_of(client_subject(name), known, seen), links.get(name, ""), state))
     return sorted(rows, key=lambda row: rank(row.mark))
 
 
@@ -128,7 +134,7 @@ def no_client_lines(status: ClusterStatus | None) -> list[Spans]:
     return [((says, TextRole.MUTED),)]
 
 
-def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> list[Spans]:
+def backup_lines(status: ClusterStatus | None, known: KnownProblems, now: datetime, room: Size) -> list[Spans]:
     """Show the newest backup, how long backups are kept, and on which days one was made."""
     if status is None or status.facts is None:
         return READING
@@ -149,7 +155,7 @@ def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> lis
     last_days = [(now - timedelta(days=back)).date() for back in reversed(range(_DAYS))]
     gap = " " if room.width >= _ROOMY else ""
     marks: list[Span] = [_day_sign(day, days, gap) for day in last_days]
-    latest_mark = finding.mark if finding else None
+    latest_mark = sign_of(lambda problem: problem == finding, known, finding.mark) if finding else None
     if newest:
         latest_age = f"{age(now, newest)} ago"
     else:
@@ -175,7 +181,7 @@ def backup_lines(status: ClusterStatus | None, now: datetime, room: Size) -> lis
 def _restore_test(drill: PastDrill | None, now: datetime) -> tuple[Mark | None, str, str]:
     if drill is None:
         return None, "Restore test", "none"
-    mark = Mark.REPORTED if drill.passed else Mark.BAD
+    mark = NO_FINDING if drill.passed else Mark.BAD
     return mark, "Restore test", f"{age(now, drill.at)} ago"
 
 
@@ -227,7 +233,7 @@ def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
             part = len(cluster.hsms) / HSMS
         elif finding:
             part = finding.measurement.value
-        mark = finding.mark if finding else Mark.REPORTED
+        mark = finding.mark if finding else NO_FINDING
         yield _Meter(what, part, most, mark)
 
 

@@ -194,7 +194,7 @@ class OverviewScreen(ClusterBaseScreen):
         if self.table.current and self.focused is None:
             self.set_focus(self._part or self.table)
         self._show_zones()
-        clients = client_rows(status)
+        clients = client_rows(status, self.known_problems)
         is_unread = status is None and self.fleet.status_error
         self._clients.can_focus = bool(clients)
         if clients != list(self._clients.rows.items):
@@ -204,7 +204,7 @@ class OverviewScreen(ClusterBaseScreen):
         if is_unread:
             self._backups.show(NOT_READ)
         else:
-            self._backups.draw(lambda room: backup_lines(status, now(), room))
+            self._backups.draw(lambda room: backup_lines(status, self.known_problems, now(), room))
         self._capacity.draw(lambda room: capacity_lines(cluster, status, room.width, roomy=self._is_roomy))
         self._explain_key_count()
         self._show_sessions()

@@ -11,7 +11,13 @@ from datetime import timedelta
 from itertools import groupby
 from typing import NamedTuple
 
+from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import is_problem, rank
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+    hsm_subject,
+    sign_of,
+)
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
@@ -184,12 +190,13 @@ def log_lines(entries: Sequence[tuple[str, AuditEntry]], height: int) -> list[Sp
     return []
 
 
-def hsm_lines(report: CoverageReport, hsms: Sequence[HsmCounts], room: Size) -> Iterator[Spans]:
+def hsm_lines(report: CoverageReport, hsms: Sequence[HsmCounts], known: KnownProblems, room: Size) -> Iterator[Spans]:
     """Show CloudWatch's counts, a line for each HSM; if not all fit, the worst ones and a count of the others."""
     most_keys = max((hsm.keys or 0 for hsm in hsms), default=0)
     most_users = max((hsm.users or 0 for hsm in hsms), default=0)
     marked = [
-        (_hsm_mark(hsm, most_keys, most_users), hsm) for hsm in sorted(hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
+        (sign_of(hsm_subject(hsm.hsm_id), known, _counts_mark(hsm, most_keys, most_users)), hsm)
+        for hsm in sorted(hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
     ]
     folded: list[tuple[Mark, HsmCounts]] = []
     if len(marked) >= room.height:
@@ -228,13 +235,13 @@ def hsm_lines(report: CoverageReport, hsms: Sequence[HsmCounts], room: Size) -> 
         yield SPACE, sign(mark), (f" {counted(len(folded), 'more HSM')}{key_count}", TextRole.MUTED)
 
 
-def _hsm_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
+def _counts_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
     if hsm.suspected:
         return Mark.BAD
     if hsm.keys is None:
         return Mark.UNREADABLE
     if hsm.keys == keys and hsm.users in (None, users):
-        return Mark.REPORTED
+        return NO_FINDING
     return Mark.ATTENTION
 
 

@@ -13,8 +13,13 @@ from textwrap import wrap
 
 from hsmctl.screens.state.check_summary import AgreeingKeys, CheckSummary
 from hsmctl.screens.state.cluster_problems import replica_mark
+from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import is_problem, rank
 from hsmctl.screens.state.short_names import zone_names
+from hsmctl.screens.state.signs import (
+    hsm_subject,
+    sign_of,
+)
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.check_verdict import key_count, replica_tiles
 from hsmctl.screens.widgets.column import TableColumn
@@ -40,13 +45,13 @@ _LEAST = 8
 _CHECKS = "Checks"
 
 
-def replica_lines(check: SyncCheck, room: Size) -> Sequence[Spans]:
+def replica_lines(check: SyncCheck, known: KnownProblems, room: Size) -> Sequence[Spans]:
     """Show each replica with its earlier results and problems; tiles if there are too many."""
     marks_by_replica = {}
     if len(check.past) > 1:
         marks_by_replica = {spark.replica: spark.marks for spark in sparks(check.past)}
     if not marks_by_replica or len(check.replicas) + 1 > room.height:
-        return tile_lines(replica_tiles(check), room)
+        return tile_lines(replica_tiles(check, known), room)
     names = zone_names(replica.group for replica in check.replicas)
     width = max(len(replica.name) for replica in check.replicas)
     reasons = check.judgement.reasons if check.judgement else {}
@@ -57,7 +62,7 @@ def replica_lines(check: SyncCheck, room: Size) -> Sequence[Spans]:
     past = min(columns, max(len(_CHECKS), *map(len, marks_by_replica.values())))
     lines: list[Spans] = [((f"      {_title(check.noun):<{width}}  AZ          Keys  {_CHECKS}", TextRole.MUTED),)]
     for number, replica in enumerate(check.replicas, 1):
-        mark = replica_mark(replica.name, check)
+        mark = sign_of(hsm_subject(replica.name), known, replica_mark(replica.name, check))
         marks = marks_by_replica.get(replica.name, "")[-columns:]
         always_passed = marks.strip("▁ ") == ""
         if rank(mark) <= rank(Mark.PENDING):

@@ -15,13 +15,16 @@ from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
-from hsmctl.screens.state.cluster_verdict import checked_earlier, problem_verdict, worse_verdict
+from hsmctl.screens.state.cluster_verdict import checked_earlier, problem_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
 from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, OPEN, RELEASE
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.shared_forms import COMPARE
 from hsmctl.screens.state.short_names import listed
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+)
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.state.token_steps import token_steps
 from hsmctl.screens.views.sync import coverage as sync_coverage
@@ -323,7 +326,7 @@ class SyncScreen(ClusterOrTokenScreen):
             evidence = []
             if self.selected_id:
                 evidence = sync_matrix.key_holding_lines(row, check, width, whole=True)
-            hsms = sync_matrix.replica_lines(check, room)
+            hsms = sync_matrix.replica_lines(check, self.known_problems, room)
         caution, repair = self._repair()
         next_steps = repair_lines(repair, room, caution) if repair else []
         lines: list[Spans] = []
@@ -431,9 +434,9 @@ class SyncScreen(ClusterOrTokenScreen):
         elif nothing_checked and not check.running and self.cluster and (at := self.fleet.passed_at(self.cluster)):
             mark, word, sentence = checked_earlier(at)
             if self.fleet.is_checked(self.cluster):
-                mark = Mark.REPORTED
+                mark = NO_FINDING
                 word = "passed"
-        mark, word, sentence = worse_verdict((mark, word, sentence), problems)
+        mark, word, sentence = self.banner_verdict((mark, word, sentence))
         if check.running:
             note = "checking…"
         elif check.at:
@@ -558,7 +561,7 @@ class SyncScreen(ClusterOrTokenScreen):
 
     def _hsm_lines(self, room: Size) -> Sequence[Spans]:
         if report := self._count_report():
-            return list(sync_coverage.hsm_lines(report, self._counts, room))
+            return list(sync_coverage.hsm_lines(report, self._counts, self.known_problems, room))
         return ()
 
     def _detail(self, room: Size) -> Sequence[Spans]:
@@ -580,7 +583,7 @@ class SyncScreen(ClusterOrTokenScreen):
         if row is None or isinstance(row, AgreeingKeys) or room.height - len(lines) > len(check.replicas) + 1:
             if lines:
                 lines.append(())
-            lines += sync_matrix.replica_lines(check, Size(room.width, room.height - len(lines)))
+            lines += sync_matrix.replica_lines(check, self.known_problems, Size(room.width, room.height - len(lines)))
         return with_legend(lines, room.width, room.height)
 
     def _coverage_lines(self, row: Compared, room: Size) -> list[Spans]:
