@@ -3,13 +3,15 @@
 import json
 from dataclasses import replace
 from datetime import timedelta
+from fnmatch import fnmatch
 
 import pytest
 from hsmctl.screens.state.journal_page import read_page
-from support.state.team_world import TeamWorld
+from support.state.team_world import SHARED, TeamWorld
 from support.world import CLUSTER, HSMS, NOW, FakeClock
 
 from hsmctl.app.team import Team
+from hsmctl.aws.iam_policy import PolicyRole, PolicyScope, state_statements
 from hsmctl.base.errors import Conflict, Denied, ExitCode
 from hsmctl.change.rules.operation import OperationState, operations
 from hsmctl.change.rules.plan import Plan, Step
@@ -288,6 +290,18 @@ def test_a_role_that_may_not_write_the_summary_asks_once_and_is_not_warned(team,
     results = [run("viewer", "operation", "list") for _ in range(2)]
     assert [(result.code, result.err) for result in results] == [(ExitCode.OK, "")] * 2
     assert denied == [SUMMARY_KEY]
+
+
+@pytest.mark.parametrize("role", PolicyRole)
+def test_the_printed_policies_let_those_write_the_summary_who_may_add_entries(role):
+    scope = PolicyScope(partition="aws", region="eu-central-1", account="111122223333")
+    statements = state_statements(role, scope, SHARED.state, "key")
+    patterns = [name for statement in statements if "s3:PutObject" in statement.actions for name in statement.resources]
+    prefix = "arn:aws:s3:::acme-ops/hsmctl/"
+    may_write_summary = any(fnmatch(prefix + SUMMARY_KEY, pattern) for pattern in patterns)
+    may_add_entry = any(fnmatch(prefix + entry_key(1), pattern) for pattern in patterns)
+    assert may_write_summary == may_add_entry
+    assert may_write_summary is (role not in (PolicyRole.VIEWER, PolicyRole.AUDITOR))
 
 
 def test_older_entries_are_read_when_they_are_asked_for(team, fetched, machine):

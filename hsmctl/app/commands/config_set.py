@@ -165,7 +165,11 @@ class _SectionNames:
 
 
 def _cluster_name(key: str) -> str:
-    """Return the NAME of a key `cluster.NAME.…`; empty for an id and for any other key."""
+    """Return the NAME of a key `cluster.NAME.…`; empty for an id, for renaming a section, and for any other key."""
+    from hsmctl.base.settings.editor import renamed_section
+
+    if renamed_section(key):
+        return ""
     match parse_key(key).parts:
         case ("cluster", str(name), *_) if not name.startswith(ID_PREFIX):
             return name
