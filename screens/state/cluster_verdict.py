@@ -146,7 +146,7 @@ def _problem_phrase(problem: Problem) -> str:
     if problem.cause in _NAMES:
         return _NAMES[problem.cause]
     if problem.topic is StatusTopic.CERTIFICATE and problem.cause is Cause.EXPIRY:
-        return f"certificate {problem.brief}"
+        return "certificate expired" if problem.severity is StatusSeverity.CRITICAL else "certificate expiring"
     screen = screen_of(problem)
     subject = _SUBJECTS.get(screen, "")
     is_critical = problem.severity is StatusSeverity.CRITICAL
