@@ -9,11 +9,11 @@ a key, another has failed to log in five times, and an HSM has lost a key. A rel
 import http.client
 import json
 import os
+import re
 import subprocess
 import sys
 import threading
 import time
-import tomllib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -59,8 +59,8 @@ class RelayedRequest(BaseHTTPRequestHandler):
 def main() -> None:
     with scratch_lab() as lab:
         lab.up(hsms=3, seed_keys=10)
-        context = tomllib.loads((lab.home / "context.toml").read_text())
-        relay = Relay(find(context, "endpoint_url").removeprefix("http://"))
+        context = lab.output("lab", "context", "bench")
+        relay = Relay(setting(context, "endpoint_url").removeprefix("http://"))
         threading.Thread(target=relay.serve_forever, daemon=True).start()
         faulty_hsm = prepare_incident(lab, context)
 
@@ -75,7 +75,7 @@ def main() -> None:
         expect("5 failed logins" in json.dumps(rule), rule)
 
 
-def prepare_incident(lab: ScratchLab, context: dict[str, Any]) -> str:
+def prepare_incident(lab: ScratchLab, context: str) -> str:
     """Return the HSM that has lost a key."""
     lab.run("lab", "fault", "inject", "logs-busy")
     lab.run("lab", "fault", "inject", "logs-second-layout")
@@ -83,7 +83,7 @@ def prepare_incident(lab: ScratchLab, context: dict[str, Any]) -> str:
     password = (lab.home / "secrets" / "ops_cu").read_text()
     for pin in (f"ops_cu:{password}", *["stranger:no-password"] * 5):
         login = {"CLOUDHSM_ROLE": "crypto-user", "CLOUDHSM_PIN": pin}
-        delete = [find(context, "cli"), "key", "delete", "--filter", f"attr.label={DELETED}"]
+        delete = [setting(context, "cli"), "key", "delete", "--filter", f"attr.label={DELETED}"]
         subprocess.run(delete, env=os.environ | login, capture_output=True, check=False)
     faulty_hsm = lab.output("hsm", "list", "-o", "name").split()[1]
     lab.run("lab", "fault", "inject", "key-missing", "--hsm", faulty_hsm, "--key", LOST)
@@ -104,10 +104,9 @@ def measured(lab: ScratchLab, relay: Relay, line: str) -> dict[str, Any]:
     return json.loads(ended.stdout)["data"]
 
 
-def find(table: dict[str, Any], name: str) -> str:
-    """Return the first value with this name in a table of the lab's context, at any depth."""
-    nested = (find(value, name) for value in table.values() if isinstance(value, dict))
-    return table.get(name) or next(filter(None, nested), "")
+def setting(context: str, name: str) -> str:
+    """Return the first value with this name in the text of a context."""
+    return re.findall(rf'^{name} = "(.*)"', context, re.MULTILINE)[0]
 
 
 def expect(is_right: object, answer: object) -> None:
