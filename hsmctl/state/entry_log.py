@@ -96,6 +96,7 @@ class EntryLog:
                 with self._bucket.optional("only the machines that wrote last are listed"):
                     self._read_older(1)
                     self._discard_summary()
+                    self._store_summary()
             return tuple(self._chain.machines.values())
 
     def unsent(self) -> list[SharedEntry]:

@@ -131,7 +131,7 @@ USUAL = {
     configuration: (500, "contexts"),
     network_snapshot: (5000, "interfaces"),
     posture_snapshot: (5000, "objects"),
-    journal: (500, "operations"),
+    journal: (500, "open operations"),
     client_log: (20_000, "lines"),
     command_output: (1024, "users"),
     audit_log: (2000, "entries on each of 3 HSMs"),
