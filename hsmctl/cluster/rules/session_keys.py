@@ -9,13 +9,16 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
+from hsmctl.cluster.rules.audit_actors import application_of
 from hsmctl.cluster.rules.audit_log import COPIES, CREATES, DESTROY_SESSION_KEY, SUCCESS, TOMBSTONE, AuditEntry
 
 _ENDS_SESSION = frozenset({"CN_CLOSE_SESSION", "CN_SESSION_CLOSE", "CN_APP_FINALIZE"})
 
 
 def session_key_entries(entries: Iterable[AuditEntry], *, has_other_hsms: bool) -> set[AuditEntry]:
-    """Return the entries of one HSM's log that are shown to be about session keys; when in doubt, an entry is not.
+    """Return the entries of one HSM's log that are about session keys; when in doubt, an entry is not.
+
+    A key that is not copied and has not ended is a session key if its handle, or its application, has had such keys.
 
     Without `has_other_hsms` no key is copied, so the end of a session says nothing about the keys that it made.
     """
@@ -51,8 +54,11 @@ def session_key_entries(entries: Iterable[AuditEntry], *, has_other_hsms: bool) 
                 session_key_handles.discard(handle)
         elif entry.handles and entry.handles[0] in uncopied:
             uncopied[entry.handles[0]].append(entry)
-    if has_other_hsms:  # the newest key of a handle that session keys pass on
-        about_session_keys.update(entry for handle in session_key_handles for entry in uncopied.get(handle, ()))
+    if has_other_hsms:  # keys whose sessions are still open
+        habits = {(application_of(entry), entry.opcode) for entry in about_session_keys if entry.session}
+        for handle, (creation, *uses) in uncopied.items():
+            if handle in session_key_handles or (application_of(creation), creation.opcode) in habits:
+                about_session_keys.update((creation, *uses))
     return about_session_keys
 
 
