@@ -6,13 +6,14 @@ a cluster or a backup is restored. A host that would be cut off refuses the chan
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.access.client_checks import BEFORE_TLS, ClientChecks
 from hsmctl.access.mtls_policy import MtlsPolicies
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.command import Blank, Command, waive
+from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.evidence import Failed, Grade, Ok
 from hsmctl.base.fanout import each
 from hsmctl.change.rules.plan import Plan, Precondition
@@ -72,23 +73,40 @@ class MtlsGuard(Service):
             return ()
         policies = self.use(MtlsPolicies)
         policy = policies.current(cluster)
-        if policy and policy.anchors:
+        if policy is None or policy.is_derived:
+            checks = self._check_unconnected(cluster, state, policy, new_path)
+        elif policy.anchors:
             trust = policies.trust(state, cluster.cluster_id, policy.anchors, new_path)
             if trust.problems:
                 policy = policies.with_enforcement(cluster, policy)
-        elif policy is None and new_path:
-            trust = policies.trust(state, cluster.cluster_id, None, new_path)
-            trust = replace(trust, unread=trust.unread or "no host could read the trust anchors")
+            checks = _preconditions([trust], policy)
         else:
             return ()
-        checks = _preconditions([trust], policy)
         if not new_path:
             return checks
         register = Command("mtls register", Blank("FILE"), cluster=cluster.cluster_id)
         fix = "give a valid certificate of a registered CA, or first register its CA: " + register
         return tuple(replace(check, fix=fix) for check in checks)
 
-    def check_restore(self, backup: Backup, states: Sequence[ClientState]) -> tuple[Precondition, ...]:
+    def _check_unconnected(
+        self, cluster: Cluster, state: ClientState, derived: MtlsPolicy | None, new_path: str
+    ) -> tuple[Precondition, ...]:
+        """Check a host of a cluster that no host connects to. The change may be the only way to connect again.
+
+        So only a new certificate's own fault refuses it, and a rejection by the `derived` policy is a doubt.
+        """
+        policies = self.use(MtlsPolicies)
+        doubt = ""
+        if new_path:
+            own_trust = policies.trust(state, cluster.cluster_id, None, new_path)
+            if own_trust.problems:
+                return _preconditions([own_trust], None)
+            doubt = "no host could read the trust anchors"
+        if derived and derived.anchors and derived.is_enforced is not False:
+            doubt = policies.trust(state, cluster.cluster_id, derived.anchors, new_path).reason or doubt
+        return _preconditions([HostTrust(host=state.host, unread=doubt)], None)
+
+    def check_restore(self, backup: Backup, states: Iterable[ClientState]) -> tuple[Precondition, ...]:
         """Check hosts against the trust anchors and the enforcement that come back with a backup."""
         policies = self.use(MtlsPolicies)
         policy = policies.of_backup(backup)
@@ -105,11 +123,18 @@ class MtlsGuard(Service):
     def add_restore_warnings(self, plan: Plan, backup_id: str) -> Plan:
         """Name the original's hosts that a restored cluster would reject. Its plan sets up no host, so none refuses."""
         backup = self.use(Clusters).backup(backup_id)
-        hosts = self.connection.host_names(backup.source_cluster or backup.cluster_id, self.connection.clients.names())
-        outcomes = dict(each(hosts, self.connection.clients.look, clock=self.clock))
-        states = [outcome.value for outcome in map(outcomes.get, hosts) if isinstance(outcome, Ok)]
-        warnings = [f"{check.problem}: {check.why}" for check in self.check_restore(backup, states) if not check.holds]
+        checks = self.check_restore(backup, self._read_hosts(backup.source_cluster or backup.cluster_id))
+        warnings = [f"{check.problem}: {check.why}" for check in checks if not check.holds]
         return replace(plan, warnings=(*plan.warnings, *warnings))
+
+    def _read_hosts(self, cluster_id: str) -> Iterator[ClientState]:
+        """Yield the hosts of a cluster that answer; none is asked before the first is needed."""
+        try:
+            hosts = self.connection.host_names(cluster_id, self.connection.clients.names())
+        except (Conflict, UsageError):  # the cluster is gone, and its settings are found by its name
+            return
+        outcomes = dict(each(hosts, self.connection.clients.look, clock=self.clock))
+        yield from (outcome.value for outcome in map(outcomes.get, hosts) if isinstance(outcome, Ok))
 
 
 def waivable(check: Precondition) -> Precondition:

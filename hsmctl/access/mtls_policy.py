@@ -164,7 +164,7 @@ def _after(policy: MtlsPolicy | None, changes: Sequence[_Change]) -> MtlsPolicy 
             anchors.append(change.value)
     if policy is None and not anchors:
         return None
-    return MtlsPolicy(anchors=tuple(anchors), is_enforced=is_enforced)
+    return MtlsPolicy(anchors=tuple(anchors), is_enforced=is_enforced, is_derived=True)
 
 
 def _before(today: MtlsPolicy, later_changes: Sequence[_Change], earlier_changes: Sequence[_Change]) -> MtlsPolicy:

@@ -265,7 +265,7 @@ class KeyChange(Service):
         warnings = (
             _lost_uses_warning(settings),
             _irreversible_warning(wanted),
-            _no_trusted_key_warning(wanted, keys) if replica.cluster_id else "",
+            _trusted_key_advice(wanted) if replica.cluster_id else "",
             _old_id_warning(wanted, chosen, keys),
             _shared_label_warning(wanted, chosen, keys),
             _unchanged_halves(unchanged_halves, "not changed"),
@@ -666,11 +666,11 @@ def _irreversible_warning(wanted: Mapping[str, bool | bytes]) -> str:
     return ""
 
 
-def _no_trusted_key_warning(wanted: Mapping[str, bool | bytes], keys: Sequence[Key]) -> str:
-    """Return a warning if a key is to need a trusted wrapping key, and the cluster has none."""
-    if wanted.get("wrap_with_trusted") is not True or any("trusted" in key.attributes | key.unknown for key in keys):
+def _trusted_key_advice(wanted: Mapping[str, bool | bytes]) -> str:
+    """Say how to get the trusted wrapping key that a key of a cluster is to need."""
+    if wanted.get("wrap_with_trusted") is not True:
         return ""
-    return "no wrapping key is trusted yet; to mark one: " + TRUST_WRAPPING_KEY
+    return "if its wrapping key is not trusted yet, an admin marks it with: " + TRUST_WRAPPING_KEY
 
 
 def _old_id_warning(wanted: Mapping[str, bool | bytes], chosen: Sequence[Key], keys: Sequence[Key]) -> str:

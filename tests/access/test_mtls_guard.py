@@ -25,6 +25,7 @@ NEW_CA = certificates.root("new", NOW)
 OLD = OLD_CA.below("app", NOW, ca=False).pem
 NEW = NEW_CA.below("app", NOW, ca=False).pem
 HOSTS = ("app1", "app2", "app3")
+SUBNETS = ("--subnet", "subnet-aaaaaaaa", "--subnet", "subnet-bbbbbbbb")
 CONFIRM = ("--confirm", CLUSTER[-6:])
 ENFORCE = ("mtls", "enforce", "--allow-sources", "a test", "--dry-run")
 DEREGISTER = ("mtls", "deregister", "0x01", "--dry-run")
@@ -140,6 +141,15 @@ def test_a_certificate_can_be_renewed_when_no_host_connects(world):
     assert "no host could read the trust anchors" in ran.out
 
 
+def test_when_no_host_connects_the_journal_only_doubts_a_certificate(world):
+    world.move_to_new_ca()
+    world.cluster.down = dict.fromkeys(HOSTS, Unreachable("cloudhsm-cli", "HSM is disconnected"))
+    world.clients.files["/new.pem"] = certificates.root("registered elsewhere", NOW).below("app", NOW, ca=False).pem
+    ran = world.run(*CONFIGURE)
+    assert ran.code == ExitCode.OK
+    assert "no trust anchor vouches" in ran.out
+
+
 def test_an_expired_certificate_is_named_and_refused_when_no_host_connects(world):
     world.cluster.down = dict.fromkeys(HOSTS, Unreachable("cloudhsm-cli", "HSM is disconnected"))
     expired = OLD_CA.below("app", NOW, ca=False, days=(-30, -1)).pem
@@ -221,3 +231,11 @@ def test_kms_is_refused_a_cluster_that_enforces_mtls(world):
     assert "the cluster enforces mutual TLS" in world.run("kms", "store", "preflight").out
     world.cluster.enforced = "none"
     assert "mutual TLS" not in world.run("kms", "store", "preflight").out
+
+
+def test_a_restore_names_the_hosts_that_its_backup_does_not_trust(world):
+    world.move_to_new_ca("app2")
+    backup = backup_taken(-1)
+    world.plane.backup_list = (backup,)
+    ran = world.run("cluster", "create", "--from-backup", backup.backup_id, *SUBNETS, "--dry-run")
+    assert "warning: app2 could not connect afterwards" in ran.out

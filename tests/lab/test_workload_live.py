@@ -55,7 +55,13 @@ def test_seed_keys_are_a_day_old_and_leave_no_gap_in_the_log(cluster):
 
 @pytest.mark.usefixtures("cluster")
 @pytest.mark.parametrize(
-    ("options", "says"), [("--workload --empty", "need the lab's cluster"), ("--key-changes 5", "add --workload")]
+    ("options", "says"),
+    [
+        ("--workload --empty", "need the lab's cluster"),
+        ("--key-changes 5", "add --workload"),
+        ("--hardened --workload", "have no client certificate"),
+        ("--hardened --empty", "no cluster to harden"),
+    ],
 )
 def test_options_that_do_not_fit_are_refused(options, says):
     hsmctl(f"lab up {options}", (2,), says)

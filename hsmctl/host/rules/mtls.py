@@ -66,6 +66,8 @@ class MtlsPolicy:
     """The trust anchors, in PEM."""
     is_enforced: bool | None = None
     """None if that is not known."""
+    is_derived: bool = False
+    """Whether it comes from the journal, which lacks the changes that were made without it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
