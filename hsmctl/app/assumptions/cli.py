@@ -262,14 +262,14 @@ class CliAssumptions:
         admins = self._connection.use(Admins)
         access = admins.default_access(self._cluster_id, self._host)
         with cli_trial(self._mode, self.transcripts[self._mode]), admins.logged_in(access) as (_, session):
-            keys, _ = session.keys(verbose=False)
+            visible_keys = session.count_keys()
         expected = listing.scope.listed_keys if listing.scope.complete else listing.count.keys
         if expected is None:
             return not_tested("the number of all keys is unknown; see metrics")
-        if len(keys) < expected:
-            says = f"an admin lists {len(keys):,} of {counted(expected, 'key')}; hsmctl does not depend on it"
+        if visible_keys < expected:
+            says = f"an admin lists {visible_keys:,} of {counted(expected, 'key')}; hsmctl does not depend on it"
             return Tested(FindingLevel.WARN, says)
-        return holds(f"an admin lists every key ({len(keys):,})")
+        return holds(f"an admin lists every key ({visible_keys:,})")
 
     def _each_hsm(self) -> Tested:
         if self._mode is None:

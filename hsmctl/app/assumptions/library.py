@@ -19,7 +19,7 @@ from hsmctl.connection import Connection, is_stored
 from hsmctl.host.io.cli_answers import BUG_REPORT
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key import CLASS_NUMBERS, ObjectClass
 from hsmctl.token.rules.library_setup import UnknownSlot
 from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.replica import Replica
@@ -97,7 +97,7 @@ class LibraryAssumptions:
         return holds("on a host with several clusters, the library has one slot for this one")
 
     def _read_library(self, _: Replica, token: Token) -> TokenFacts:
-        self._certificates = sum(key.identity.object_class is ObjectClass.CERTIFICATE for key in token.inventory().keys)
+        self._certificates = len(token.objects.find({"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}))
         return token.objects.describe()
 
     def _ml_dsa(self) -> Tested:
