@@ -117,12 +117,14 @@ def test_the_hsm_with_the_most_keys_must_be_the_last_to_go(scene):
     line = "hsm remove {} {} {} --cluster orders --allow-outage x --allow-single-az x --allow-unequal x --dry-run"
     refused = without_owner.run(line.format(first, *others))
     assert "holds more token keys" in refused.out + refused.err
-    assert without_owner.run(line.format(*others, first)).code == ExitCode.OK
+    in_order = without_owner.run(line.format(*others, first)).out
+    assert "holds more token keys" not in in_order
+    assert "has already missed a key" in in_order
 
 
 @pytest.mark.parametrize("lacking", [["kek-1"], ["kek-1", "kek-2"]])
 @pytest.mark.parametrize("is_reached", [True, False])
-def test_an_hsm_that_lacks_listed_keys_and_is_not_behind_by_as_many_holds_a_last_copy(lacking, is_reached):
+def test_an_hsm_that_lacks_listed_keys_may_hold_a_last_copy_whatever_it_counts(lacking, is_reached):
     with walking(Setting(reads_each_hsm=True, has_unlisted_owner=True)) as walk:
         scene = Scene(walk)
         first, *others = scene.cluster.hsms
@@ -132,12 +134,12 @@ def test_an_hsm_that_lacks_listed_keys_and_is_not_behind_by_as_many_holds_a_last
         scene.cloud.timeline.sleep(3600)
         scene.run("sync check orders")
         scene.cluster.hsms[first].is_cut_off = not is_reached
-        assert scene.run(line).code == ExitCode.OK
+        assert "has already missed a key" in scene.run(line).out
         scene.cluster.lose("kek-5", others)
         scene.cloud.timeline.sleep(600)
         refused = scene.run(line)
         assert refused.code == ExitCode.CONFLICT
-        assert "so it holds 1 key that the others lack" in refused.out
+        assert "has already missed a key" in refused.out
         assert scene.run(f"{line} --allow-last-copy x").code == ExitCode.OK
 
 

@@ -99,6 +99,15 @@ def test_a_host_that_does_not_connect_for_no_known_reason_is_a_problem(tmp_path)
     assert "cannot connect" in problem
 
 
+def test_that_no_host_can_be_used_is_no_further_problem(tmp_path):
+    world = world_after(tmp_path, replace_client_ca, shape=replace(TWO_HOSTS, hosts=("app1",)))
+    world.contents.down["app1"] = Unreachable("cloudhsm-cli on app1", "certificate verify failed")
+    ran = check_everything(world)
+    (problem,) = problems(ran)
+    assert "is not the cluster's CA" in problem
+    assert "were not listed" in ran.out
+
+
 def test_a_warning_of_the_client_check_is_one_unless_it_may_be_intended(tmp_path):
     world = world_after(tmp_path)
     world.clients.check = False
@@ -114,7 +123,7 @@ def test_the_host_of_another_cluster_is_no_problem(tmp_path):
 
 def test_without_a_client_host_it_says_what_was_only_counted(tmp_path):
     ran = check_everything(world_after(tmp_path, shape=replace(TWO_HOSTS, hosts=())))
-    assert "Without a client host" in ran.out
+    assert "Without a usable client host" in ran.out
 
 
 def test_a_password_that_is_not_stored_is_asked_for():

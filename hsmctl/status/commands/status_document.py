@@ -229,7 +229,7 @@ def _unlisted_keys_note(statuses: Sequence[ClusterStatus]) -> str:
     unserved_ids = []
     owners: set[str] = set()
     for evidence in _evidence_of(statuses):
-        if not (evidence.host or evidence.skipped_hosts or evidence.failures):
+        if evidence.users is None:
             unserved_ids.append(evidence.cluster_id)
         if not (evidence.key_scope and evidence.key_scope.complete):
             owners.update(other.user for other in evidence.unlisted if other.accepted or not other.has_failed)
@@ -237,7 +237,7 @@ def _unlisted_keys_note(statuses: Sequence[ClusterStatus]) -> str:
     if owners:
         sentences.append(f"The keys of {owner_names(owners)} were only counted")
     if unserved_ids:
-        sentences.append(f"Without a client host, the keys and users of {some(unserved_ids)} were only counted")
+        sentences.append(f"Without a usable client host, the keys and users of {some(unserved_ids)} were not listed")
     return ". ".join(sentences)
 
 

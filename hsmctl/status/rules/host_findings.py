@@ -13,6 +13,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.host.rules.client_check import AVAILABILITY, CERTIFICATE_EXPIRY, TUNNEL, ClientFinding
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, of_error
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 _MAY_BE_INTENDED = (AVAILABILITY, TUNNEL)
 """Warnings about these are no problem, because no setting could state that they are wanted."""
@@ -34,6 +35,13 @@ def of_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterator[P
         if host in blocked_hosts or any(map(_explains_connection, findings)):
             findings = [finding for finding in findings if finding.what != "connection"]
         yield from _of_findings(host, findings)
+
+
+def follows_from_hosts(problem: Problem, facts: Facts, troubled_hosts: Collection[str]) -> bool:
+    """Return whether it only says that no host could be used, while each has just been found to have a problem."""
+    if facts.client_checks is None or problem.cause is not Cause.NOT_CONNECTED or problem.about != EvidenceLevel.HOST:
+        return False
+    return {*facts.client_hosts} <= {*troubled_hosts}
 
 
 def _of_unread_host(facts: Facts, host: str, error: HsmctlError) -> Problem:

@@ -42,7 +42,7 @@ from hsmctl.status.rules.fact_findings import (
     of_sessions,
 )
 from hsmctl.status.rules.facts import Comparison, Facts
-from hsmctl.status.rules.host_findings import of_client_checks, read_hosts
+from hsmctl.status.rules.host_findings import follows_from_hosts, of_client_checks, read_hosts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, of_error, ranked
 from hsmctl.status.rules.problem_steps import add_steps
 from hsmctl.status.rules.starting import allow_time_to_start
@@ -165,7 +165,7 @@ def _findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     yield from of_zones(cluster, facts.size)
     yield from _judge_source(facts.unhealthy, StatusTopic.HSM, "health", partial(of_health, cluster))
     for finding in _judge_source(facts.coverage, StatusTopic.KEYS, "keys", partial(of_coverage, facts, stored)):
-        if finding.client not in troubled_clients:
+        if finding.client not in troubled_clients and not follows_from_hosts(finding, facts, troubled_clients):
             yield finding
     yield from _judge_source(
         facts.memory, StatusTopic.KEYS, "last check", lambda _: of_last_check(facts, troubled_clients)

@@ -213,7 +213,7 @@ SITUATIONS = {
     "sync-locked-user": Situation("sync check", (lock_user,), most_words=70),
     "sync-counted-key-missing": Situation("sync check", (miss_counted_key,), BESIDE_COUNTED_USER, most_words=70),
     "sync-counted-key-missing-held": Situation(
-        "sync check", (miss_counted_key, check_keys, hold), BESIDE_COUNTED_USER, most_words=95
+        "sync check", (miss_counted_key, check_keys, hold), BESIDE_COUNTED_USER, most_words=100
     ),
     "sync-mail": Situation("sync check --all-clusters --require-keys", (miss_key, lock_user), most_words=130),
     "client-healthy": Situation("client check", most_words=30),

@@ -106,7 +106,7 @@ def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: Eviden
     listing = evidence.keys if metric == KEY_METRIC else evidence.users
     steps: tuple[NextStep, ...] = ()
     if listing is None:
-        effect = "A key or user is probably not on every HSM; removing an HSM can destroy its last copy."
+        effect = "A key or user is probably not on every HSM."
         if not evidence.needs_no_login:
             check = Command("sync check", cluster=evidence.cluster_id)
             steps = (NextStep(StepAction.CHECK, "Run a sync check", "It shows which key or user differs.", check),)
@@ -122,6 +122,6 @@ def _finding(evidence: ClusterEvidence, metric: str, says: str, severity: Eviden
         headline=f"The HSMs have different numbers of {COUNTED[metric]}: {says}",
         certainty=Certainty.PROBABLE,
         effect=effect,
-        caution="Do not remove an HSM.",
+        caution="Removing an HSM can destroy a last copy.",
         steps=steps,
     )
