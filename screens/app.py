@@ -150,6 +150,7 @@ class HsmctlApp(SessionApp):
         """Set the keys, and handle signals."""
         self.set_keymap(self._keys)
         self.changed.subscribe(self, self._open_first_screen)
+        self.changed.subscribe(self, self.follow_news)
         self.screen_change_signal.subscribe(self, lambda _: self.call_later(self.key_queue.flush))
         if self._handles_signals:
             handle_signals(self)

@@ -120,6 +120,18 @@ class StatusChecks(Service):
         clusters = within(lambda: self.clusters(options.ids), "CloudHSM", clock=self.clock, deadline=deadline)
         return self.judge(clusters, options, deadline, self.plane.backups)
 
+    def look_again(self, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
+        """Return these statuses with new metrics. Networks and backups, which cost requests for each cluster, stay."""
+        earlier = {status.cluster.cluster_id: status.facts for status in statuses if status.facts}
+        options = StatusOptions(reach=False)
+        deadline = self.clock.monotonic() + options.seconds
+        clusters = [facts.cluster for facts in earlier.values()]
+        new_statuses = []
+        for status in self.judge(clusters, options, deadline, lambda _: ()):
+            kept = earlier[status.cluster.cluster_id]
+            new_statuses.append(cluster_status(replace(status.facts or kept, reach=kept.reach, backups=kept.backups)))
+        return worst_first(new_statuses)
+
     def judge(
         self,
         clusters: Sequence[Cluster],

@@ -29,7 +29,6 @@ def create_user(situation: Situation) -> Layout:
     form = situation.form
     context = situation.context
     users = {row.name: row for row in situation.rows if isinstance(row, HsmUser)}
-    has_approvers = any(user.approves for user in users.values())
     cluster_name = "{cluster}"
     if situation.cluster:
         cluster_name = situation.cluster.name or situation.cluster.cluster_id
@@ -58,8 +57,6 @@ def create_user(situation: Situation) -> Layout:
         fixed: FieldValues = {}
         if store != _TYPED:
             fixed = {"sink": (f"{store}:{first(values, 'place')}",)}
-        admin = users.get(first(values, "admin") or form["admin"].default)
-        needs_key = admin is not None and bool(admin.mfa) and admin.name not in context.admin_keys
         store_field = Field(name="store", label="Password", hidden="sink" in situation.typed)
         role_help = "A crypto user owns and uses keys. An admin manages users and cannot use keys."
         name_help = "1 to 31 letters, digits and underscores."
@@ -70,8 +67,8 @@ def create_user(situation: Situation) -> Layout:
             place,
             *_cluster_field(situation),
             replace(form["admin"], label="Log in as", rare=True),
-            replace(form["admin_key"], rare=not needs_key),
-            replace(form["bundle"], rare=not has_approvers, usual="only if a quorum must approve"),
+            replace(form["admin_key"], rare=True),
+            replace(form["bundle"], rare=True, usual="only if a quorum must approve"),
             form["passphrase_file"],
             form["client"],
         )

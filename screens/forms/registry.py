@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from hsmctl.screens.forms.access import add_client, create_user
+from hsmctl.screens.forms.admin_access import with_admin_fields
 from hsmctl.screens.forms.cluster import add_hsm, cluster_up
 from hsmctl.screens.forms.compare import compare
 from hsmctl.screens.forms.generated import generated
@@ -61,5 +62,6 @@ def layout_for(situation: Situation, *, at_once: bool = False) -> Layout:
     layout = generated(situation)
     if job and not at_once:
         layout = with_typed_fields(job(situation), situation)
+    layout = with_admin_fields(layout, situation)
     layout = with_lint_remarks(with_short_names(layout, situation), situation)
     return lambda values: with_fields_named(layout(values))

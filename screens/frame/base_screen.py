@@ -24,7 +24,7 @@ from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.command_list import ATTENTION, COMMON, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.hints import error_hint, error_text
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.header import KeyLine
 from hsmctl.screens.widgets.panel import Area
@@ -35,12 +35,15 @@ from textual.app import ComposeResult
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.own_data import OwnData
+    from hsmctl.screens.state.sync_check import CheckOptions
 
     from hsmctl.app.form_fields import FieldValues, Form
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.status.rules.problem import Problem
 
 
@@ -256,28 +259,33 @@ class BaseScreen(DataScreen):
 
     async def action_fix(self) -> None:
         """Open the step of the selected problem, or else that of the worst one."""
-        from hsmctl.screens.frame.fix import fix_action, open_fix
+        from hsmctl.screens.frame.fix import fix_action, open_fix, problem_action, step_action
 
         problem = self.problem
-        if action := fix_action(self.selected_fix):
+        action = fix_action(self.selected_fix)
+        if action is None and problem and self.selected_fix == problem.next_step:
+            action = problem_action(problem)
+        if action:
             await open_fix(self, self.runner, action)
         elif problem and (problem.mark is Mark.PENDING or problem.remedy.steps) and not problem.next_step.command:
             self.notify(problem.next_step.says or "There is nothing to do but wait", markup=False)
         elif problem and screen_of_problem(problem) != self.noun:
             self.navigation.open_problem(problem)
         elif self.selected_fix:
-            self.action_describe()
+            await open_fix(self, self.runner, step_action(self.selected_fix))
         elif problems := self.cluster_problems() or self.hsmctl_app.sessions.problems:
             await self._fix_unselected(problem or problems[0])
+        elif hints := [error_hint(error) for error in self.read_errors if error.hint]:
+            await open_fix(self, self.runner, step_action(Fix.of_hint(hints[0])))
         else:
             self.notify("Nothing to fix")
 
     async def _fix_unselected(self, problem: Problem) -> None:
         """Open a problem's step. That of another cluster is opened from the list of problems, which names it."""
-        from hsmctl.screens.frame.fix import fix_action, open_fix
+        from hsmctl.screens.frame.fix import open_fix, problem_action
 
         app = self.hsmctl_app
-        action = fix_action(problem.next_step)
+        action = problem_action(problem)
         cluster = problem.cluster
         if action and cluster and cluster == self.cluster and app.sessions.of(cluster) is self.session:
             await open_fix(self, self.runner, action)
@@ -345,7 +353,7 @@ class BaseScreen(DataScreen):
             return
         if not arguments:
             if self.cluster:
-                self.hsmctl_app.check(self.cluster)
+                self.check_everything(self.cluster)
             return
         from hsmctl.screens.state.check_arguments import check_options
 
@@ -360,6 +368,12 @@ class BaseScreen(DataScreen):
         if cluster:
             self.hsmctl_app.check(cluster, options)
         self.navigation.go(SYNC.name, name)
+
+    def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+        """Check a cluster as `status --all` does, and read the screen's own data again."""
+        self.hsmctl_app.check_everything(cluster, options)
+        if self.reloads_by_itself:
+            self.reload()
 
     def check_tokens(self, token: ShownToken, arguments: str) -> None:
         """Compare a token with the others of its context. The arguments are those of `sync check`."""

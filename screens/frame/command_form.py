@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import click
+from hsmctl.screens.forms.admin_access import read_admin_needs
 from hsmctl.screens.forms.job import Situation
 from hsmctl.screens.forms.picks import LISTED, argument_kind
 from hsmctl.screens.forms.registry import layout_for
@@ -244,8 +245,11 @@ class _FormRun:
     settings: TypedSettings
     earlier_rows: Sequence[object]
 
-    async def plan(self, typed: FieldValues) -> None:
-        """Show the plan without the form; if a value or a password is refused, the form."""
+    async def plan(self, typed: FieldValues, *, may_ask: bool = True) -> None:
+        """Show the plan without the form; if a value or a password is refused, the form.
+
+        With `may_ask`, the form is also shown if the plan lacks an approval file or an MFA key.
+        """
         values = {**typed, **self.filled}
         try:
             answer = await self.window.wait(call(partial(self._run, values)))
@@ -253,10 +257,16 @@ class _FormRun:
             self.screen.hsmctl_app.key_queue.drop()
             await self.ask(typed, refused=error)
             return
-        if answer is not None and answer.plan is not None:
-            await self._confirm(answer.plan, values)
-        else:
+        if answer is None or answer.plan is None:
             self._finish(answer, values)
+            return
+        if answer.plan.unmet and may_ask:
+            needs = await self.window.wait(call(partial(read_admin_needs, self._situation(typed))))
+            if needs and not needs.are_met(self.form, values):
+                self.screen.hsmctl_app.key_queue.drop()
+                await self.ask(typed)
+                return
+        await self._confirm(answer.plan, values)
 
     async def ask(self, typed: FieldValues, *, at_once: bool = False, refused: HsmctlError | None = None) -> None:
         """Show the form, and again with the same values if its plan is cancelled."""
@@ -267,7 +277,7 @@ class _FormRun:
         asks_nothing = all(field.rare and not (field.required or field.suggested) for field in opening.shown)
         if self.form.plans and asks_nothing and not (refused or typed):
             self.screen.hsmctl_app.key_queue.skipped_form = True
-            await self.plan(opening.fixed)
+            await self.plan(opening.fixed, may_ask=False)
             self.screen.hsmctl_app.key_queue.skipped_form = False
             return
         allowed = None

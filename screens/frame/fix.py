@@ -15,16 +15,21 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.widgets.clipboard import copy_text
+from hsmctl.screens.widgets.glyph import Spans, TextRole
+from hsmctl.screens.widgets.window import TextWindow
 
-from hsmctl.base.command import Blank, Command, begins_with_aws, option_values, parts_of
+from hsmctl.base.command import AwsCommand, Blank, Command, begins_with_aws, option_values, parts_of
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
+from hsmctl.base.marks import Mark
+from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.command_runner import CommandRunner
     from hsmctl.screens.frame.data_screen import DataScreen
 
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.status.rules.problem import Problem
 
 _TITLES: Mapping[str, str] = {
     "sync hold set": "Block deletions",
@@ -52,6 +57,8 @@ class FixAction(NamedTuple):
     """What to run, as typed after `:`; empty if there is nothing to run here."""
     copied: str = ""
     """The command for a shell, where the UI cannot run it."""
+    says: str = ""
+    """What is shown above a step that must be taken outside the UI."""
     client: str = ""
     """The client to select on the screen that it opens."""
 
@@ -61,7 +68,7 @@ def fix_action(fix: Fix) -> FixAction | None:
     text = fix.command or fix.says
     suggested = parts_of(text)[0]
     if not isinstance(suggested, Command):
-        return FixAction("Copy the command", copied=text) if begins_with_aws(text) else None
+        return step_action(fix) if begins_with_aws(text) else None
     screen = _SCREENS.get(" ".join(suggested.verb.split()[:2]))
     if screen and not suggested.options:
         return FixAction(fix.title or f"Open {screen.title}", screen.name)
@@ -73,13 +80,39 @@ def fix_action(fix: Fix) -> FixAction | None:
         return FixAction("Continue", "proceed", text)  # the wizard asks for the certificate
     command = OWN_WAYS.get(suggested.verb)
     if command is None or suggested.options.get("--local"):
-        return FixAction(fix.title or command_title(suggested), form_line(suggested), text)
+        return FixAction(
+            fix.title or command_title(suggested), form_line(suggested), text, fix.says if fix.command else ""
+        )
     title = _TITLES[suggested.verb]
     if command is commands.CHECK:
         options = Command(suggested.verb, cluster=None, options=suggested.options).known_words
         return FixAction(fix.title or title, shlex.join((command.name, *options)))
     argument = suggested.arguments[0] if command is commands.RESUME else _known_value(suggested, "--reason")
     return FixAction(title, f"{command.name} {argument}".strip(), client=_known_value(suggested, "--client"))
+
+
+def step_action(fix: Fix) -> FixAction:
+    """Return the action that shows a step outside the UI, and copies its command, or else its sentence."""
+    commands_in_step = [part for part in parts_of(str(fix)) if isinstance(part, Command | AwsCommand)]
+    if fix.command:
+        return FixAction("Copy the command", copied=fix.command, says=fix.says)
+    if begins_with_aws(fix.says):
+        return FixAction("Copy the command", copied=fix.says)
+    if commands_in_step:
+        return FixAction("Show the step", copied=commands_in_step[0], says=fix.says)
+    return FixAction("Show the step", copied=fix.says, says=fix.says)
+
+
+def problem_action(problem: Problem) -> FixAction | None:
+    """Return what `f` does about a problem: the step that `hsmctl status` prints. None if that is to wait."""
+    repair = problem.remedy.repair
+    fix = repair.due.fix if repair else problem.next_step
+    if action := fix_action(fix):
+        return action
+    is_waiting = problem.mark is Mark.PENDING or (repair and repair.due.action is StepAction.WAIT)
+    if fix and not is_waiting:
+        return step_action(fix)
+    return None
 
 
 def fix_title(fix: Fix) -> str:
@@ -143,11 +176,22 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         await runner.perform(command, arguments, suggested=True)
         screen.hsmctl_app.show_client(action.client)
     elif action.copied:
-        copy_text(screen.app, screen.runnable(action.copied), title=refusal)
+        _show_and_copy(screen, action, refusal)
     elif refusal:
         screen.warn(refusal)
     else:
         screen.action_describe()
+
+
+def _show_and_copy(screen: DataScreen, action: FixAction, refusal: str) -> None:
+    """Show a step that must be taken outside the UI, and copy it. `refusal` says why the UI cannot run it."""
+    copied = screen.runnable(action.copied)
+    says = screen.runnable(action.says)
+    lines: list[Spans] = [((capital(text), TextRole.PLAIN),) for text in (says, refusal) if text]
+    if copied not in says:
+        lines.append(((copied, TextRole.ACCENT),))
+    screen.app.push_screen(TextWindow("Next step", lines, copied))
+    copy_text(screen.app, copied)
 
 
 def _check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:

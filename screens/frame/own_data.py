@@ -7,16 +7,20 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
+from hsmctl.screens.forms.access import takes_new_hosts
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import error_lines
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from textual.geometry import Size
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, TimedOut
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.progress import Activity, followed
+from hsmctl.base.settings.clients import has_client_host
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen
@@ -24,6 +28,18 @@ if TYPE_CHECKING:
 Data = TypeVar("Data")
 _PROGRESS_INTERVAL = 0.5
 """Seconds between two looks at how far a reading has come."""
+
+
+def missing_host_fix(screen: DataScreen) -> Fix:
+    """Return the step that adds a client host, if the screen could not read its data and its cluster has no host."""
+    cluster = screen.cluster
+    if cluster is None or screen.token or not screen.read_errors:
+        return NO_FIX
+    context = screen.session.connection.context_of(cluster)
+    can_be_added = takes_new_hosts(context) and not context.read_only
+    if has_client_host(context) or not can_be_added:
+        return NO_FIX
+    return Fix(command=Command("client add", cluster=cluster.cluster_id), title="Add a client host")
 
 
 class OwnData(Generic[Data]):
@@ -76,7 +92,7 @@ class OwnData(Generic[Data]):
             data = await self._ask_with_progress()
         except HsmctlError as error:
             self.error = error
-            screen.table.set_empty_text(error_lines(error, screen.table.size.width, screen.runnable))
+            screen.table.set_empty_text(self._error_lines(error))
         else:
             self.value = data
             self.at = screen.session.connection.clock.now()
@@ -86,6 +102,13 @@ class OwnData(Generic[Data]):
         screen.verdict.update()
         screen.detail.update()
         screen.update_header()
+
+    def _error_lines(self, error: HsmctlError) -> list[Spans]:
+        screen = self._screen
+        width = screen.table.size.width
+        if (fix := missing_host_fix(screen)) and fix == screen.selected_fix:
+            return [*note_lines(sign(Mark.UNREADABLE), str(error), width - 1), (), (SPACE, *keycap("f", fix.title))]
+        return error_lines(error, width, screen.runnable)
 
     async def _ask_with_progress(self) -> Data:
         activity = Activity()

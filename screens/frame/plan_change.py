@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -15,6 +16,7 @@ from hsmctl.screens.state.command_list import INITIALIZATION, RESUME
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.session_group import context_name
+from hsmctl.screens.state.shared_forms import APPROVE
 from textual.worker import WorkerError
 
 from hsmctl.app.plan_secrets import PlanSecrets, Question, Refusal
@@ -122,11 +124,27 @@ async def confirm_and_apply(
     _show_bring_up(screen, window, confirmed, confirmed.cluster_id or "")
     change = session.apply(confirmed, review.secrets.playbook)
     is_a_fix = any(isinstance(below, ConfirmWindow) for below in screen.app.screen_stack)
-    if confirmed.noun == "key" and not is_a_fix:
+    if any(step.inputs.get("bundle") for step in confirmed.steps):
+        await _wait_for_approvals(screen, window, confirmed, change)
+    elif confirmed.noun == "key" and not is_a_fix:
         await _wait_for_result(screen.hsmctl_app, window, change)
     else:
         _start(screen.hsmctl_app, change)
     return True
+
+
+async def _wait_for_approvals(
+    screen: BaseScreen, window: WaitWindow, plan: Plan, change: Coroutine[None, None, RunningChange]
+) -> None:
+    """Start a change that has an approval file, and show who has signed. Escape leaves it running."""
+    from hsmctl.screens.widgets.approval_window import ApprovalWindow
+
+    def open_signing(path: str) -> None:
+        screen.runner.open_form(APPROVE, shlex.quote(path), suggested=True)
+
+    approval_window = ApprovalWindow(screen.session, plan.title, open_signing)
+    _start(screen.hsmctl_app, change)
+    await window.ask(approval_window)
 
 
 async def _wait_for_result(app: SessionApp, window: WaitWindow, change: Coroutine[None, None, RunningChange]) -> None:

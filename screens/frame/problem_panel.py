@@ -120,26 +120,21 @@ def _succeeds(problem: Problem, earlier: Problem) -> bool:
 
 def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
     """Show the current step of a problem and the keys that deal with it; `opens` means that enter is one of them."""
-    from hsmctl.screens.frame.fix import fix_action
+    from hsmctl.screens.frame.fix import problem_action
     from hsmctl.screens.widgets.repair_text import RUNNING
 
     repair = problem.remedy.repair
     line: Spans = (("   ", TextRole.PLAIN),)
     if repair and repair.progress:
         line += ((f"{capital(repair.progress)}  ", TextRole.MUTED),)
-    fix = fix_action(repair.due.fix if repair else problem.next_step)
+    fix = problem_action(problem)
     if repair and repair.is_running:
         line += ((f"{repair.rows[repair.current].title}  ", TextRole.PLAIN), *RUNNING, ("  ", TextRole.PLAIN))
     elif fix:
         line += keycap("f", fix.title)
-    optional_keys = []
-    if opens:
-        optional_keys.append(keycap("enter", "All steps" if repair and repair.progress else "Details"))
-    if problem.sync_finding and not (repair and repair.is_done_by("sync check")):
-        optional_keys.append(keycap("c", "Check again"))
-    for key in optional_keys:
-        if not width or sum(len(text) for text, _ in (*line, *key)) <= width:
-            line += key
+    details = keycap("enter", "All steps" if repair and repair.progress else "Details")
+    if opens and (not width or sum(len(text) for text, _ in (*line, *details)) <= width):
+        line += details
     return line
 
 

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
 
 LAB_EVERY = 15.0
-AWS_EVERY = 30.0
-"""Seconds between two refreshes; CloudHSM throttles DescribeClusters like any API."""
+AWS_EVERY = 25.0
+"""Seconds between two refreshes. With the time for an answer, no state gets older than 30 s."""
 KEPT_BY_STOP = frozenset({"operation", "memory"})
 """Groups of workers that `:stop` does not cancel."""
 
@@ -116,7 +116,7 @@ class SessionApp(BaseApp[None]):
             self._timer.stop()
         self._timer = None
         if self.every:
-            self._timer = self.set_interval(self.every, self.look)
+            self._timer = self.set_interval(self.every, self.refresh_unasked)
 
     def refresh_every(self, seconds: float) -> None:
         """Set the refresh interval."""
@@ -127,6 +127,34 @@ class SessionApp(BaseApp[None]):
     def look(self, *, afresh: bool = False) -> None:
         """Ask AWS again in the background. `afresh` includes what is otherwise asked only now and then."""
         self._start(partial(self._look, afresh=afresh), "look")
+
+    def refresh_unasked(self) -> None:
+        """Read what is due, and repeat the checks that are due."""
+        self.look()
+        for session in self.sessions.members:
+            for cluster in session.due_repeats():
+                self._start(partial(session.check_everything, cluster), "check")
+
+    def on_app_blur(self) -> None:
+        """Read less while nobody looks."""
+        self._note_focus(has_focus=False)
+
+    def on_app_focus(self) -> None:
+        """Catch up on what has become old meanwhile."""
+        was_away = not self.sessions.members[0].has_focus
+        self._note_focus(has_focus=True)
+        if was_away and self.every:
+            self.refresh_unasked()
+
+    def _note_focus(self, *, has_focus: bool) -> None:
+        for session in self.sessions.members:
+            session.has_focus = has_focus
+
+    def follow_news(self, _: object = None) -> None:
+        """Read the status again where a check has opened or closed a problem."""
+        for session in self.sessions.members:
+            if session.has_news:
+                self._start(session.refresh_status, "look")
 
     def show_error(self, error: HsmctlError) -> None:
         """Show an error and its next step for a moment."""
@@ -152,6 +180,12 @@ class SessionApp(BaseApp[None]):
         """Check a cluster in the background."""
         session = self.sessions.of(cluster) or self.session
         self._start(partial(session.check, cluster, options), "check")
+
+    def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+        """Read all that `status --all` reads of a cluster, in the background."""
+        session = self.sessions.of(cluster) or self.session
+        self._start(partial(session.check_everything, cluster, options), "check")
+        self._start(partial(self._look_at, session, afresh=True), "look")
 
     def check_tokens(self, session: ContextSession, options: CheckOptions | None = None) -> None:
         """Compare the tokens of a context in the background."""

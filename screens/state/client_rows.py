@@ -220,6 +220,10 @@ class ClientRow(NamedTuple):
             return Fix(says=self.error.hint)
         if self.reading and not self.reading.is_set_up and self.given:
             return self._command("add", "Set it up")
+        step = self.problem.next_step if self.problem else NO_FIX
+        leads_here = isinstance(step.command, Command) and step.command.verb == "client check"
+        if step and not leads_here:
+            return step
         for cluster, finding in self.problems:
             if finding.what == "configuration" and not isinstance(finding.fix, Command):
                 return Fix(says=finding.fix)
@@ -275,7 +279,8 @@ def clients_verdict(rows: Sequence[ClientRow]) -> tuple[Mark, str, str]:
 def path_problems(problems: Iterable[Problem], host: str) -> list[Problem]:
     """Return the problems of a host's network path. Its row has its check and its test from their own sources."""
     of_host = (problem for problem in problems if problem.client == host and problem.topic is StatusTopic.REACH)
-    return [problem for problem in of_host if problem.cause not in (Cause.CLIENT_SETUP, Cause.PROBE_FAILED)]
+    of_checks = (Cause.CLIENT_SETUP, Cause.PROBE_FAILED, Cause.NOT_CONNECTED)
+    return [problem for problem in of_host if problem.cause not in of_checks and problem.error is None]
 
 
 def given_clusters(connection: Connection, clusters: Iterable[Cluster], host: str) -> list[Cluster]:

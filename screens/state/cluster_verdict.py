@@ -143,6 +143,8 @@ def _problem_phrase(problem: Problem) -> str:
     """Say in a few words what is wrong; `brief` alone is written for a column that names the subject."""
     if problem.remedy.repair and problem.remedy.repair.awaits_last_check:
         return problem.brief
+    if problem.cause is Cause.NOT_CONNECTED and problem.topic is StatusTopic.REACH:
+        return "client not connected"
     if problem.cause in _NAMES:
         return _NAMES[problem.cause]
     if problem.topic is StatusTopic.CERTIFICATE and problem.cause is Cause.EXPIRY:

@@ -105,7 +105,7 @@ COPY_FIX = UiCommand(name="copy_fix", label="copy command", help="copy the shell
 ALL_KEYS = UiCommand(name="all", label="all keys", help="show all keys, or only those that differ", key="a")
 CHECK = UiCommand(
     name="check",
-    help="check now that every HSM has every key",
+    help="check everything now, also that every HSM has every key",
     key="c",
     takes=ArgumentKind.CHECK,
     available=has_readable_keys,

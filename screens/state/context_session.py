@@ -6,13 +6,12 @@ widget.
 
 from __future__ import annotations
 
-import os
-from asyncio import Lock
+from asyncio import Lock, gather
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -20,17 +19,25 @@ from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.shell_commands import for_shell
+from hsmctl.screens.state.status_reads import (
+    check_hosts,
+    read_memory,
+    read_metrics,
+    read_status,
+    read_unfinished_work,
+    running_elsewhere,
+)
 
 from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.tokens import has_only_tokens
-from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.known_facts import KnownFacts
+    from hsmctl.screens.state.known_facts import HostChecks, KnownFacts
     from hsmctl.screens.state.outside_changes import Circumstances
     from hsmctl.screens.state.running_change import RunningChange
     from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
@@ -42,8 +49,6 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
     from hsmctl.state.rules.observation import Memory
-    from hsmctl.status.rules.status import ClusterStatus
-    from hsmctl.status.rules.unfinished import UnfinishedWork
 
 SLOW_SECONDS = 1.5
 """From how many seconds AWS counts as slow."""
@@ -53,8 +58,16 @@ _ELSEWHERE_SECONDS = 120.0
 LAB_PACE = 5
 STATUS_EVERY = 300.0
 """Age in seconds from which the status is read again automatically."""
+_LIVE_EVERY = 90.0
+"""The same while the UI has the focus. With the wait for the next refresh, that makes less than two minutes."""
 _METRICS_EVERY = 60.0
 """The same while a new HSM has no metrics."""
+_SECONDS_PER_CLUSTER = 9.0
+"""Networks and backups cost requests for each cluster, so they are read at most once in this time for each."""
+_REST_FACTOR = 10
+"""A check that is repeated unasked rests this many times as long as it took."""
+_RECENT = timedelta(seconds=5)
+"""Age up to which a check uses the clusters as they were last read."""
 _OLD_STATUS = timedelta(minutes=10)
 """Age from which the status supports no tick, as when the refresh is paused."""
 CHECK_EVERY = timedelta(seconds=60)
@@ -99,9 +112,19 @@ class ContextSession:
         """The names of the tokens that have accepted their PIN here."""
         self.listed_keys: dict[str, int] = {}
         """By cluster id: how many keys the Keys view listed last."""
+        self.has_focus = True
+        """Whether the terminal has the focus; one that does not report it always has."""
+        self.has_news = False
+        """Whether a check has opened or closed a problem since the last reading of the status began."""
+        self._all_read_at: datetime | None = None
+        """When the status last included networks and backups."""
+        self._repeat_at: dict[str, datetime] = {}
+        """By cluster id: when the checks that the operator has asked for are run again."""
         self._publish = publish
         self.epoch = 0
         """Counts the moments at which everything read before became outdated."""
+        self.changes = 0
+        """Counts those of them that also outdate the checks of client hosts."""
         self._read_in: dict[str, int] = {}
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
         self._checking: defaultdict[str, Lock] = defaultdict(Lock)
@@ -160,6 +183,9 @@ class ContextSession:
     def invalidate(self) -> None:
         """Have everything read again, including what is being read now."""
         self.epoch += 1
+        self.changes += 1
+        if self.fleet.clusters:
+            self._facts.forget_hosts()
 
     def interval(self, seconds: float) -> timedelta:
         """Return the time between two automatic readings; shorter in the lab, where they cost nothing."""
@@ -176,31 +202,38 @@ class ContextSession:
             )
             before = self._circumstances or circumstances
             self._circumstances = circumstances
-            if circumstances.invalidate(before):
+            if circumstances.states != before.states:
                 self.invalidate()
+            elif circumstances.invalidate(before):  # a check of the hosts may be what has stored new tests
+                self.epoch += 1
             for cluster in self.fleet.clusters or ():
                 if circumstances.looks.get(cluster.cluster_id) != before.looks.get(cluster.cluster_id):
-                    await self.read_stored(cluster)
+                    await self._take_stored(cluster, is_foreign=not self.fleet.check(cluster).running)
+                    self._set_fleet(self.fleet)
 
     async def refresh_status(self, *, afresh: bool = False) -> None:
-        """Read the status from all other sources, but only every few minutes: CloudWatch requests cost money."""
-        if afresh:
+        """Read the status from all other sources, but only when it is due: CloudWatch requests cost money."""
+        if afresh or self.has_news:
             self._read_in.pop("status", None)
+        self.has_news = False
         if self._reading_status or not self.fleet.clusters:
             return
         now = self.connection.clock.now()
         read_at = self.fleet.status_read_at
-        awaits_metrics = any(status.facts and status.facts.new_hsms for status in self.fleet.statuses.values())
-        every = _METRICS_EVERY if awaits_metrics else STATUS_EVERY
-        too_old = read_at is None or now - read_at >= self.interval(every)
-        clusters_changed = self.fleet.statuses.keys() != self._cluster_ids()
-        if not (too_old or clusters_changed or self._is_outdated("status")):
+        too_old = read_at is None or now - read_at >= self._status_interval
+        has_changed = self.fleet.statuses.keys() != self._cluster_ids() or self._is_outdated("status")
+        if not (too_old or has_changed):
             return
         self._reading_status = True
         self._read_in["status"] = self.epoch
         try:
             read_before = dict(self._facts.newer)
-            statuses = await call(partial(_read_status, self.connection))
+            rest = timedelta(seconds=min(STATUS_EVERY, _SECONDS_PER_CLUSTER * len(self.fleet.clusters)))
+            if has_changed or self._all_read_at is None or now - self._all_read_at >= rest:
+                statuses = await call(partial(read_status, self.connection))
+                self._all_read_at = now
+            else:
+                statuses = await call(partial(read_metrics, self.connection, tuple(self.fleet.statuses.values())))
             self._facts.take(statuses, read_before)
             self._set_fleet(self.fleet._replace(status_error=None))
         except HsmctlError as error:
@@ -210,6 +243,14 @@ class ContextSession:
             self._set_fleet(self.fleet._replace(status_read_at=now))
         if self._is_outdated("status"):
             await self.refresh_status()
+
+    @property
+    def _status_interval(self) -> timedelta:
+        if any(status.facts and status.facts.new_hsms for status in self.fleet.statuses.values()):
+            return self.interval(_METRICS_EVERY)
+        if self.has_focus and not self.conveniences.free_reads:
+            return self.interval(_LIVE_EVERY)
+        return self.interval(STATUS_EVERY)
 
     def share(self, cluster: Cluster, epoch: int, **facts: Outcome[object]) -> None:
         """Show in every view the `Facts` that one began to read in this epoch, unless a change has outdated them."""
@@ -222,13 +263,21 @@ class ContextSession:
         await self._take_stored(cluster)
         self._set_fleet(self.fleet)
 
-    async def _take_stored(self, cluster: Cluster) -> Outcome[Memory] | None:
+    async def _take_stored(self, cluster: Cluster, *, is_foreign: bool = False) -> Outcome[Memory] | None:
+        """Read what is stored about a cluster. `is_foreign` means that another process may have stored it."""
+        from hsmctl.status.rules.own_check import has_other_problems
+
         try:
             async with self._reading_stored:  # so that an earlier reading cannot end last
-                memory = await call(partial(_read_stored, self.connection, cluster))
+                memory = await call(partial(read_memory, self.connection, cluster))
         except HsmctlError as error:
             self.fleet = self.fleet._replace(status_error=error)
             return None
+        facts = self.fleet.facts(cluster)
+        if facts and has_other_problems(facts.memory, memory):
+            self.has_news = True
+            if is_foreign:
+                self._facts.forget_read_hosts(cluster)
         self._facts.add(cluster, {"memory": memory})
         return memory
 
@@ -244,7 +293,7 @@ class ContextSession:
             while epoch != self.epoch:
                 epoch = self.epoch
                 statuses = tuple(self.fleet.statuses.values())
-                work = await call(lambda: _read_unfinished_work(self.connection))
+                work = await call(lambda: read_unfinished_work(self.connection))
                 await self._note_runs_elsewhere()
                 problems = work_problems(statuses, work)
                 if problems != self.fleet.unfinished:
@@ -259,7 +308,7 @@ class ContextSession:
 
         fleet = self.fleet
         clock = self.connection.clock
-        operations = await call(partial(_running_elsewhere, self.connection, fleet.account, fleet.region))
+        operations = await call(partial(running_elsewhere, self.connection, fleet.account, fleet.region))
         self._runs_elsewhere = tuple(
             self._with_cluster_name(of_journal(operation, clock.now())) for operation in operations
         )
@@ -349,6 +398,39 @@ class ContextSession:
         if self.conveniences.free_reads and self._is_outdated(cluster.cluster_id):
             await self.check(self.fleet.cluster(cluster.cluster_id) or cluster)
 
+    async def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+        """Check keys, users and client hosts, as `status --all` does, and note when that is due again."""
+        clock = self.connection.clock
+        began = clock.now()
+        self._repeat_at.pop(cluster.cluster_id, None)
+        await gather(self.check(cluster, options), self._check_hosts(cluster))
+        rest = max(timedelta(seconds=_LIVE_EVERY), _REST_FACTOR * (clock.now() - began))
+        self._repeat_at[cluster.cluster_id] = began + rest
+
+    def due_repeats(self) -> list[Cluster]:
+        """Return the clusters to check again unasked. The lab's are checked anyway; no failed login is repeated."""
+        if not self.has_focus or self.conveniences.free_reads:
+            return []
+        now = self.connection.clock.now()
+        changing_ids = {run.plan.cluster_id for run in (*self.running, *self.fleet.unread_runs)}
+        due_ids = {cluster_id for cluster_id, at in self._repeat_at.items() if at <= now} - changing_ids
+        clusters = [cluster for cluster in self.fleet.clusters or () if cluster.cluster_id in due_ids]
+        return [
+            cluster for cluster in clusters if cluster.state.in_service and not self.fleet.check(cluster).needs_operator
+        ]
+
+    async def _check_hosts(self, cluster: Cluster) -> None:
+        changes = self.changes
+        if cluster.active_hsms and has_client_host(self.connection.context_of(cluster)):
+            await self.share_hosts(cluster, changes, await call(partial(check_hosts, self.connection, cluster)))
+
+    async def share_hosts(self, cluster: Cluster, changes: int, outcomes: HostChecks) -> None:
+        """Show in every view what a check of client hosts has found, if `changes` is still as at its start."""
+        await self._take_stored(cluster)
+        if changes == self.changes:
+            self._facts.add_hosts(cluster, outcomes)
+        self._set_fleet(self.fleet)
+
     async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
         from hsmctl.screens.state.run_sync_check import run_check
         from hsmctl.screens.state.sync_check import CheckOptions
@@ -361,7 +443,10 @@ class ContextSession:
         self._read_in[cluster.cluster_id] = self.epoch
         self._set_check(cluster, check)
         try:
-            if self.fleet.unread_runs:  # compared with the HSMs from before, a host would seem outdated
+            is_recent = self.fleet.read_at and self.connection.clock.now() - self.fleet.read_at < _RECENT
+            if (
+                self.fleet.unread_runs or not is_recent
+            ):  # compared with the HSMs from before, a host would seem outdated
                 await self._read_clusters()
                 cluster = self.fleet.cluster(cluster.cluster_id) or cluster
             async for latest in run_check(self.connection, cluster, check, options or check.options or CheckOptions()):
@@ -516,48 +601,5 @@ class ContextSession:
         self._set_fleet(self.fleet._replace(checks={**self.fleet.checks, cluster.cluster_id: check}))
 
 
-def _read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
-    """Read the status of all clusters, on a thread. In the lab it includes users, whichever way keys are checked."""
-    from hsmctl.status.status import StatusChecks, StatusOptions
-
-    context = connection.context
-    asks_host = context.conveniences.free_reads and bool(context.clients)
-    return connection.use(StatusChecks).look(StatusOptions(host=asks_host))
-
-
-def _read_stored(connection: Connection, cluster: Cluster) -> Outcome[Memory]:
-    from hsmctl.status.status import StatusChecks
-
-    return connection.use(StatusChecks).stored(cluster.cluster_id)
-
-
 def _with_run_at(runs: tuple[RunningChange, ...], index: int, run: RunningChange) -> tuple[RunningChange, ...]:
     return (*runs[:index], run, *runs[index + 1 :])
-
-
-def _running_elsewhere(connection: Connection, account: str, region: str) -> list[Operation]:
-    """Return the operations of other processes in this account and region, from the journal as it was just read."""
-    from hsmctl.status.unfinished import UnfinishedWorkFinder
-
-    return [
-        operation
-        for operation in connection.use(UnfinishedWorkFinder).last_running
-        if operation.plan.account in ("", account)
-        and operation.plan.region in ("", region)
-        and (connection.operations.running_elsewhere(operation) or _is_local_other(connection, operation))
-    ]
-
-
-def _is_local_other(connection: Connection, operation: Operation) -> bool:
-    return connection.operations.holder(operation) not in (None, os.getpid())
-
-
-def _read_unfinished_work(connection: Connection) -> tuple[UnfinishedWork, ...]:
-    """Read interrupted operations and what drills left, on a thread."""
-    from hsmctl.status.rules.unfinished import of_interrupted
-    from hsmctl.status.unfinished import UnfinishedWorkFinder
-
-    finder = connection.use(UnfinishedWorkFinder)
-    if has_only_tokens(connection.context):  # the journal also has the work of other contexts, which needs AWS
-        return tuple(of_interrupted(operation) for operation in finder.interrupted() if not operation.plan.account)
-    return finder.read(seconds_left())

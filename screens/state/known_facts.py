@@ -18,6 +18,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import for_cluster
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cluster.parked import intended_size
+from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.status.rules.causes import during_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
@@ -26,6 +27,8 @@ from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
 NewerFacts = Mapping[str, Any]
 """Values for fields of `Facts`, by name."""
+HostChecks = Mapping[str, Outcome[tuple[ClientFinding, ...]]]
+"""What a check has found, by client host."""
 
 
 class _Sources(NamedTuple):
@@ -46,6 +49,8 @@ class KnownFacts:
         self.newer: dict[str, NewerFacts] = {}
         """By cluster id: what views and checks have read since the last status began."""
         self.repairs = WatchedRepairs()
+        self._hosts: dict[str, HostChecks] = {}
+        """By cluster id. A status does not ask the hosts, so it does not replace these."""
         self._read: dict[str, Facts] = {}
         self._judged: dict[str, tuple[_Sources, ClusterStatus]] = {}
 
@@ -60,9 +65,25 @@ class KnownFacts:
         """Take facts that were just read."""
         self.newer[cluster.cluster_id] = {**self.newer.get(cluster.cluster_id, {}), **facts}
 
+    def add_hosts(self, cluster: Cluster, outcomes: HostChecks) -> None:
+        """Take what a check of these client hosts has just found."""
+        self._hosts[cluster.cluster_id] = {**self._hosts.get(cluster.cluster_id, {}), **outcomes}
+
+    def forget_read_hosts(self, cluster: Cluster) -> None:
+        """Let newer stored problems speak for the hosts. That a host did not answer is not stored, so it stays."""
+        outcomes = self._hosts.get(cluster.cluster_id, {})
+        self._hosts[cluster.cluster_id] = {
+            host: outcome for host, outcome in outcomes.items() if isinstance(outcome, Failed)
+        }
+
+    def forget_hosts(self) -> None:
+        """Forget the checks of client hosts; the problems that they have stored remain."""
+        self._hosts.clear()
+
     def forget(self) -> None:
         """Forget all facts."""
         self.newer.clear()
+        self._hosts.clear()
         self._read = {}
 
     def judge(self, fleet: FleetState, context: Context, now: datetime) -> FleetState:
@@ -104,14 +125,16 @@ class KnownFacts:
         status_facts = self._read.get(cluster.cluster_id)
         newer = self.newer.get(cluster.cluster_id)
         hold = _hold(cluster, fleet)
+        hosts = self._hosts.get(cluster.cluster_id)
         sources = _Sources(
-            (cluster, hold), (status_facts, newer, check.coverage, check.judgement, check.error, check.at)
+            (cluster, hold), (status_facts, newer, hosts, check.coverage, check.judgement, check.error, check.at)
         )
         previous = self._judged.get(cluster.cluster_id)
         if previous and previous[0].are(sources):
             return previous
         size = intended_size(for_cluster(context, cluster.cluster_id, cluster.name))
         facts = replace(with_cluster(status_facts or Facts(cluster=cluster, at=now), cluster), hold=hold, size=size)
+        facts = replace(facts, client_checks=hosts or None)
         if newer:
             facts = replace(facts, **newer)
         return sources, cluster_status(_with_own_check(facts, check))

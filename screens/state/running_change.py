@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.screens.state.step_counter import position_text
 
+from hsmctl.base.command import Command, commands_in
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.operation import Operation, StepState
@@ -40,6 +41,8 @@ class RunningChange:
     results: Mapping[str, str] = field(default_factory=dict)
     """What these steps returned, such as new ids."""
     messages: tuple[tuple[datetime, str], ...] = ()
+    approval_request: Command | None = None
+    """The command by which approvers sign for the current step, once that has asked them to."""
     ended: datetime | None = None
     error: HsmctlError | None = None
     risk: str = ""
@@ -101,11 +104,14 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
         case StepStarted(number, step):
             return _with_message(replace(run, number=number, step_began=now), step.says, now)
         case StepProgress(_, text, _, _):
+            for command in commands_in(text):
+                if command.verb == "quorum sign":
+                    run = replace(run, approval_request=command)
             return _with_message(run, text, now)
         case StepDone(number, results):
             run = replace(run, results={**run.results, **results})
             took = {**run.took, number: now - (run.step_began or now)}
-            return replace(run, done=number, took=took, step_began=now)
+            return replace(run, done=number, took=took, step_began=now, approval_request=None)
         case OperationFinished():
             return replace(_with_message(run, "done", now), ended=now)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hsmctl.screens.state.command import form_command, report_command
 
+APPROVE = form_command("approve", "approve the request in a file with your key", "quorum", "sign", changes=False)
 COMPARE = form_command(
     "diff",
     "compare the keys with those of another cluster or token",

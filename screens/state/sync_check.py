@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import Denied, HsmctlError, LoginBlocked, PinRefused
+from hsmctl.base.errors import Denied, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.sync.rules.request import SyncRequest
 
@@ -92,6 +92,13 @@ class SyncCheck:
             or isinstance(self.not_read, PinRefused)
             or any(map(_was_refused, readings))
         )
+
+    @property
+    def needs_operator(self) -> bool:
+        """Return whether a login was refused or a password not entered, so that no check may start unasked."""
+        login_errors = self.coverage.evidence.failed_logins.values() if self.coverage else ()
+        errors = (self.error, *login_errors)
+        return self.login_refused or any(isinstance(error, LoginBlocked | UsageError) for error in errors)
 
     @property
     def may_be_repeated(self) -> bool:

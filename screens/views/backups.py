@@ -15,7 +15,7 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import sentence
 from hsmctl.screens.state.cluster_verdict import problem_verdict
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command
-from hsmctl.screens.state.command_list import FILTER
+from hsmctl.screens.state.command_list import CHECK, FILTER
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.short_names import listed
 from hsmctl.screens.views.initialization.screen import UP
@@ -80,7 +80,7 @@ _NONE = ((("No backup yet. CloudHSM makes one every day, and when an HSM is adde
 class BackupsScreen(ClusterBaseScreen):
     """The backups of one cluster, newest first."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS, *REPORTS)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS, *REPORTS, CHECK)
     split = "-beside"
     own: OwnData[Sequence[Backup]]
 

@@ -46,6 +46,7 @@ from textual.geometry import Size
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
@@ -211,8 +212,9 @@ class ClientsScreen(BaseScreen):
         self.reload()
 
     def action_check_clients(self) -> None:
-        """Check all hosts again."""
+        """Check all hosts again, and read the status, which has their paths."""
         self.reload()
+        self.hsmctl_app.look(afresh=True)
 
     def action_probe(self) -> None:
         """Test the connections of the selected host."""
@@ -279,10 +281,11 @@ class ClientsScreen(BaseScreen):
             )
 
     async def _check(self, connection: Connection, host: str) -> HostReading:
+        changes = self.session.changes
         async with self._turns:
             reading = await call(partial(read_host, connection, host))
         for check in reading.checks:
-            await self.session.read_stored(check.cluster)
+            await self.session.share_hosts(check.cluster, changes, {host: Ok(tuple(check.findings))})
         await self._take_probes()
         return reading
 

@@ -12,15 +12,15 @@ from typing import ClassVar
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_title
-from hsmctl.screens.frame.own_data import OwnData
+from hsmctl.screens.frame.own_data import OwnData, missing_host_fix
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
-from hsmctl.screens.state.command_list import DESCRIBE, FILTER, FIX
+from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.events import event_mark, event_title
 from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.shared_forms import FAILED_LOGINS, RESET_LOGIN
+from hsmctl.screens.state.shared_forms import APPROVE, FAILED_LOGINS, RESET_LOGIN
 from hsmctl.screens.state.signs import (
     sign_of,
     user_subject,
@@ -148,7 +148,7 @@ _USER_COMMANDS = (
     UiCommand(
         name="bundle", label="show approval file", help="show what a file asks approval for", takes=ArgumentKind.PATH
     ),
-    form_command("approve", "approve the request in a file with your key", "quorum", "sign", changes=False),
+    APPROVE,
     form_command("register", "make this admin an approver", "quorum", "register", label="register approver"),
     form_command("set_quorum", "set how many approvals a service needs", "quorum", "set"),
     form_command(
@@ -207,7 +207,7 @@ class UserListing:
 class UserScreen(ClusterBaseScreen):
     """The list of users."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_USER_COMMANDS)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_USER_COMMANDS, CHECK)
     reload_seconds = 120.0
     own: OwnData[UserListing]
 
@@ -244,6 +244,8 @@ class UserScreen(ClusterBaseScreen):
     def selected_fix(self) -> Fix:
         """Return the step that is due for the selected user, or else for the worst problem with users."""
         user = self.users.current
+        if host_fix := missing_host_fix(self):
+            return host_fix
         if user and (problem := self._problem_of(user)):
             return problem.next_step
         if user is None or user.healthy:

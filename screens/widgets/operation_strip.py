@@ -59,10 +59,12 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
         if spent > step.usual:
             times_role = TextRole.WARN
     count = f"  {run.position}"
+    if run.approval_request:  # its progress names those who have signed
+        count = f"  {run.messages[-1][1]}"
     room = width - len("● ") - len(count) - len(times) - 2
     title = shortened(capital(run.title), max(_SHORTEST_STEP, room))
     step_text = ""
-    if room - len(title) > _SHORTEST_STEP:
+    if room - len(title) > _SHORTEST_STEP and not run.approval_request:
         step_text = f": {step.says}"
     left = sign(Mark.PENDING), (f" {title}", TextRole.STRONG), (count, TextRole.PLAIN), (step_text, TextRole.MUTED)
     return apart(left, ((times, times_role),), width)

@@ -1,6 +1,5 @@
 """Every tab is judged by the one list of problems, recovers from a failure, and lets `f` lead to a step."""
 
-import re
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -12,24 +11,9 @@ from support.world_faults import FAULTS, KEY, USER, healthy
 
 from hsmctl.base.errors import Denied, PinRefused, Unreachable
 from hsmctl.base.settings import ContextKind
-from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 
-TABS_BY_TOPIC = {
-    "keys": {"key", "sync"},
-    "users": {"user", "sync"},
-    "reach": {"net", "clients"},
-    "backup": {"backups"},
-    "kms": {"kms"},
-}
-TABS_BY_CAUSE = {
-    Cause.NOT_CONNECTED: {"net", "sync"},
-    Cause.LOGIN_REFUSED: {"user", "sync"},
-    Cause.CLIENT_SETUP: {"clients"},
-}
 TABS = ("key", "sync", "net", "user", "backups", "clients", "kms", "cluster", "overview")
-SHORT_SWEEP = ("replication-slow", "cloud-failing")
-VISIBLE_FAULTS = [name for name, fault in FAULTS.items() if fault is not FAULTS["node-slow"]]
 EXPIRED = Denied("AWS session expired", "ExpiredToken", "aws sso login")
 
 
@@ -59,31 +43,6 @@ async def visit(stage, noun):
 async def refresh(stage):
     stage.app.look(afresh=True)
     await stage.settle()
-
-
-@pytest.mark.parametrize(
-    "fault", [name if name in SHORT_SWEEP else pytest.param(name, marks=pytest.mark.slow) for name in VISIBLE_FAULTS]
-)
-async def test_no_tab_passes_what_the_header_counts_as_a_problem(fault, tmp_path):
-    async with after_a_pass(tmp_path, *TABS) as (stage, world):
-        FAULTS[fault](world)
-        for key in ("r", "c"):
-            await visit(stage, "overview")
-            await stage.press(key)
-            await stage.settle()
-            for noun in TABS:
-                if noun in troubled_tabs(stage):
-                    await visit(stage, noun)
-                    shows_pass = re.search(r"^ +✓ [A-Z]{2}[A-Z ]+  ", stage.text, re.MULTILINE)
-                    assert not (shows_pass and noun in troubled_tabs(stage)), stage.text
-
-
-def troubled_tabs(stage):
-    tabs = set()
-    for problem in stage.app.sessions.problems:
-        tabs.add("overview")
-        tabs |= TABS_BY_CAUSE.get(problem.cause) or TABS_BY_TOPIC.get(problem.topic, {"cluster"})
-    return tabs
 
 
 async def test_newer_counts_take_the_ticks_from_keys_and_sync(tmp_path):

@@ -32,10 +32,18 @@ PROD = Context(name="prod", clients=(APP1,), user="crypto_user", password=Source
 SIZE = (120, 40)
 
 
+def with_one_host():
+    """A world whose only client host is that of the context, so that a check of the hosts passes."""
+    world = World()
+    del world.clients.hosts["app2"]
+    return world
+
+
 def with_network():
     document = scenario("same-vpc")
-    world = World()
+    world = with_one_host()
     cluster = cluster_of(document)
+    world.clients.hosts["app1"] = tuple(hsm.address for hsm in cluster.hsms)
     world.plane.held = {cluster.cluster_id: cluster}
     world.network = SnapshotNetwork(document["snapshot"])
     client = replace(APP1, source=load(document).clients[0].name)
@@ -82,7 +90,7 @@ async def test_a_host_on_which_cloudhsm_cli_has_just_connected_is_tested():
 
 
 async def test_overview_and_sync_follow_the_users_view():
-    world = World()
+    world = with_one_host()
     users = world.consoles.cluster.users[HSMS[0]]
     async with opened(world, PROD, SIZE) as stage:
         await stage.press("c", "s")
@@ -174,7 +182,7 @@ async def test_a_blocked_path_takes_the_place_of_the_check_that_could_not_connec
 
 
 async def test_a_repair_outdates_the_check_in_every_view_and_only_an_own_one_repeats_it():
-    world = World()
+    world = with_one_host()
     users = world.consoles.cluster.users[HSMS[0]]
     user = users.pop("app_user")
     async with opened(world, PROD, SIZE) as stage:

@@ -41,6 +41,17 @@ def is_overtaken(after_check: Outcome[Memory] | None, present: Outcome[Memory] |
     return is_later and _listed_problems(present.value) != _listed_problems(after_check.value)
 
 
+def has_other_problems(before: Outcome[Memory] | None, present: Outcome[Memory]) -> bool:
+    """Whether later looks have opened or closed any problem, so that the other facts may have changed too."""
+    if not (isinstance(before, Ok) and isinstance(present, Ok)):
+        return False
+    return _open_problems(before.value) != _open_problems(present.value)
+
+
+def _open_problems(memory: Memory) -> set[str]:
+    return {problem.finding.problem_id for problem in unclosed(memory.observations)}
+
+
 def _listed_problems(memory: Memory) -> set[str]:
     findings = (problem.finding for problem in unclosed(memory.observations) if not problem.finding.is_new)
     topics = (Topic.KEYS, Topic.USERS, Topic.POLICIES)

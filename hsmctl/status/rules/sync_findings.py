@@ -217,7 +217,8 @@ def of_last_check(facts: Facts, troubled_clients: set[str]) -> Iterator[Problem]
         elif not _has_own_problem(gap, facts, troubled_clients):
             says = f"{which} sync check: incomplete: {gap.sentence}"
             result = replace(result, severity=StatusSeverity.UNKNOWN, cause=_cause_of(gap), brief="incomplete")
-            results.append(replace(result, says=says))
+            client = gap.name if result.cause is Cause.NOT_CONNECTED and gap.name in facts.clients else ""
+            results.append(replace(result, says=says, client=client))
     if last:
         result = Problem(
             topic=StatusTopic.KEYS, severity=StatusSeverity.OK, brief=last.verdict, says=last.says, as_of=last.at

@@ -11,7 +11,7 @@ from typing import ClassVar
 from hsmctl.screens.frame.base_screen import token_values
 from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
-from hsmctl.screens.frame.own_data import OwnData
+from hsmctl.screens.frame.own_data import OwnData, missing_host_fix
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, about_cluster, form_command, report_command
@@ -48,6 +48,7 @@ from textual.geometry import Size
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, HsmctlError, UsageError
+from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.progress import Activity, followed
 from hsmctl.base.row_filter import Condition, Filter
@@ -308,6 +309,8 @@ class KeyScreen(ClusterOrTokenScreen):
     def current_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands in the key line; without a key, those that make one."""
         row = self.keys_table.current
+        if missing_host_fix(self):
+            return (FIX._replace(label="add a client host"),)
         if row and (row.violations or row.sync.differs):
             return FIX, *self.main_commands
         if self.keys_table.rows.items:
@@ -320,6 +323,11 @@ class KeyScreen(ClusterOrTokenScreen):
         row = self.keys_table.current
         names = [str(half.identity) for half in row.halves] if row else []
         return next((problem for problem in self.subject_problems() if problem.about in names), None)
+
+    @property
+    def selected_fix(self) -> Fix:
+        """Return the step for the selected key; if the keys cannot be read without a client host, to add one."""
+        return missing_host_fix(self) or super().selected_fix
 
     @property
     def selected_id(self) -> str | None:
@@ -399,7 +407,7 @@ class KeyScreen(ClusterOrTokenScreen):
         """Check now. A cluster's token hides its HSMs, so there cloudhsm-cli is asked."""
         context = self.session.connection.context
         if self.cluster and context.tokens and context.clients and not (arguments or self.check.options):
-            self.hsmctl_app.check(self.cluster, CheckOptions(via=EvidenceLevel.LOGIN))
+            self.check_everything(self.cluster, CheckOptions(via=EvidenceLevel.LOGIN))
         else:
             super().action_check(arguments)
 

@@ -385,7 +385,9 @@ class NetScreen(ClusterBaseScreen):
             self.read()
 
     def action_probe(self) -> None:
-        """Try to reach the HSMs from every client host."""
+        """Read the network and the status again, and try to reach the HSMs from every client host."""
+        self.read()
+        self.hsmctl_app.look(afresh=True)
         if any(entry.remote for entry in self.session.connection.context_of(self.cluster).clients):
             self.probe()
         else:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
+from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.check_summary import AgreeingKeys
 from hsmctl.screens.state.cluster_verdict import checked_earlier, problem_verdict
@@ -55,7 +56,7 @@ from hsmctl.base.home_paths import at_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, counted
 from hsmctl.state.rules.open_problems import Standing
-from hsmctl.status.rules.problem import Cause
+from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, CoverageFinding, EvidenceKind, NextStep, StepAction
 from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.repair_list import Repair, listed_steps, repair_of_finding
@@ -498,14 +499,18 @@ class SyncScreen(ClusterOrTokenScreen):
                 return caution, problem.remedy.repair  # what a check finds meanwhile passes with the step
         if finding:
             known = [problem for problem in problems if problem.remedy.repair and problem.about == finding.name]
-            if same := [problem for problem in known if problem.discriminator == finding.identity] or known:
+            same = [problem for problem in known if problem.discriminator == finding.identity] or known
+            is_symptom = finding.kind is EvidenceKind.CONNECTION and all(problem.follows_from for problem in same)
+            if is_symptom and (steps := _steps_of_worst(problems)):
+                return caution, steps
+            if same:
                 return caution, same[0].remedy.repair
             if facts := self.fleet.facts(self.cluster):
                 return caution, repair_of_finding(with_next_steps([finding], facts.situation)[0], facts.situation)
             return caution, listed_steps((_CHECK_AGAIN,))
         mark, _, _ = check_verdict(check)
         if check.ended and mark not in (Mark.REPORTED, Mark.PROVED):
-            return "", listed_steps((_CHECK_AGAIN,))
+            return "", _steps_of_worst(problems) or listed_steps((_CHECK_AGAIN,))
         return "", next(
             (problem.remedy.repair for problem in problems if problem.sync_finding or problem.cause is Cause.HELD), None
         )
@@ -597,6 +602,19 @@ class SyncScreen(ClusterOrTokenScreen):
         lines = sync_evidence.clue_lines(tuple(sync_coverage.row_clues(row, report.evidence)), row.mark, room.width)
         members = sync_coverage.row_members(row, report)
         return [*lines, *sync_evidence.name_lines("Compared", members, Size(room.width, room.height - len(lines)))]
+
+
+def _steps_of_worst(problems: Sequence[Problem]) -> Repair | None:
+    """Return the steps of the worst problem that has any and follows from no other."""
+    for problem in problems:
+        fix = problem.next_step
+        if problem.remedy.repair and problem.follows_from is None:
+            return problem.remedy.repair
+        if fix and problem.follows_from is None:
+            return listed_steps(
+                (NextStep(StepAction.REPAIR, fix_title(fix) or "Show the step", fix.says, fix.command, due=True),)
+            )
+    return None
 
 
 def _after_removal(finding: CoverageFinding) -> CoverageFinding:

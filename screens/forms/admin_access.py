@@ -1,0 +1,121 @@
+"""The fields for an approval and for an admin's MFA key, which are in sight only where a change needs them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import count
+from typing import NamedTuple
+
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.key_fields import chosen_rows
+from hsmctl.screens.state.short_names import listed
+
+from hsmctl.access.quorum import Quorums
+from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, first
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.host.rules.quorum import OFF, QuorumTopic
+from hsmctl.host.rules.user import ADMIN_NAME
+
+_SERVICES = {
+    "user": QuorumTopic.USER,
+    "kms": QuorumTopic.USER,
+    "quorum": QuorumTopic.QUORUM,
+    "mtls": QuorumTopic.CLUSTER,
+}
+"""The quorum that guards the changes of each noun."""
+
+
+class AdminNeeds(NamedTuple):
+    """What a change needs besides a password."""
+
+    approvals: int = 0
+    approvers: Sequence[str] = ()
+    """Who can approve; empty if that is not known."""
+    keyless_admins: frozenset[str] = frozenset()
+    """The admins with MFA whose key the settings do not name."""
+
+    def keyless_admin(self, form: Form, values: FieldValues) -> str:
+        """Return the admin who logs in, if the form must ask for its MFA key."""
+        if form.field("admin"):
+            admin = first(values, "admin") or ADMIN_NAME
+        else:
+            admin = first(values, "name")
+        return admin if admin.lower() in self.keyless_admins else ""
+
+    def are_met(self, form: Form, values: FieldValues) -> bool:
+        """Return whether these values name the files that are needed."""
+        if self.approvals and not first(values, "bundle"):
+            return False
+        return bool(first(values, "admin_key")) or not self.keyless_admin(form, values)
+
+
+def read_admin_needs(situation: Situation) -> AdminNeeds:
+    """Find out what a change needs, on a thread and without a login. If that fails, its plan will say why."""
+    form = situation.form
+    if form.path[0] == "key":
+        return AdminNeeds(_key_approvals(situation))
+    service = _SERVICES.get(form.path[0])
+    if service is None or situation.cluster is None or not form.field("admin_key"):
+        return AdminNeeds()
+    try:
+        state = situation.connection.use(Quorums).state(situation.cluster)
+    except HsmctlError:
+        return AdminNeeds()
+    approvals = 0
+    if form.field("bundle"):
+        approvals = state.values.get(service) or 0
+    approvers = [admin.name for admin in state.admins if admin.approves]
+    mfa_admins = frozenset(admin.name for admin in state.admins if admin.mfa)
+    return AdminNeeds(approvals, approvers, mfa_admins.difference(situation.context.admin_keys))
+
+
+def _key_approvals(situation: Situation) -> int:
+    """Return the largest quorum of the chosen keys: that for changing them, or else that for using them."""
+    form = situation.form
+    if not form.field("bundle"):
+        return 0
+    reports = [report for row in chosen_rows(situation) for report in row.reports if report]
+    quorums = [report.manage_quorum if form.changes else report.use_quorum for report in reports]
+    return max((quorum for quorum in quorums if quorum and quorum > OFF), default=0)
+
+
+def with_admin_fields(layout: Layout, situation: Situation) -> Layout:
+    """Bring the approval file and the MFA key into sight if the change needs them; runs on a thread."""
+    needs = read_admin_needs(situation)
+    if not (needs.approvals or needs.keyless_admins):
+        return layout
+    file_name = _free_file_name("-".join(situation.form.path))
+
+    def fitted_field(field: Field, values: FieldValues) -> Field:
+        if field.name == "bundle" and needs.approvals:
+            return _approval_field(field, needs, file_name)
+        if field.name == "admin_key" and needs.keyless_admins:
+            admin = needs.keyless_admin(situation.form, values)
+            remark = (Mark.ATTENTION, f"{admin} logs in with MFA") if admin else None
+            usual = "the file with the key" if admin else field.usual
+            about = "File with the private key, or a pkcs11: URI."
+            return replace(field, rare=False, remark=remark, usual=usual, help=about)
+        return field
+
+    def fitted_layout(values: FieldValues) -> Form:
+        form = layout(values)
+        return replace(form, fields=tuple(fitted_field(field, values) for field in form.fields))
+
+    return fitted_layout
+
+
+def _approval_field(field: Field, needs: AdminNeeds, file_name: str) -> Field:
+    says = f"Needs {counted(needs.approvals, 'approval')}"
+    if needs.approvers:
+        says += f" among {listed(needs.approvers, 4)}"
+    about = "hsmctl writes the request to this file, and waits until the approvers have signed it."
+    return replace(field, rare=False, suggested=file_name, help=about, remark=(Mark.ATTENTION, says))
+
+
+def _free_file_name(stem: str) -> str:
+    names = (f"{stem}-{number}.json" for number in count(1))
+    return next(name for name in names if not os.path.lexists(name))

@@ -1,0 +1,88 @@
+"""The readings behind the status of a session. Each runs on a thread, and imports its service only then."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.settings.clients import client_host_names
+from hsmctl.base.settings.tokens import has_only_tokens
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.connection import Connection
+
+if TYPE_CHECKING:
+    from hsmctl.screens.state.known_facts import HostChecks
+
+    from hsmctl.aws.cluster import Cluster
+    from hsmctl.change.rules.operation import Operation
+    from hsmctl.state.rules.observation import Memory
+    from hsmctl.status.rules.status import ClusterStatus
+    from hsmctl.status.rules.unfinished import UnfinishedWork
+
+
+def read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
+    """Read the status of all clusters. In the lab it includes users, whichever way keys are checked."""
+    from hsmctl.status.status import StatusChecks, StatusOptions
+
+    context = connection.context
+    asks_host = context.conveniences.free_reads and bool(context.clients)
+    return connection.use(StatusChecks).look(StatusOptions(host=asks_host))
+
+
+def read_metrics(connection: Connection, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
+    """Read the metrics of these clusters again, and keep their networks and backups."""
+    from hsmctl.status.status import StatusChecks
+
+    return connection.use(StatusChecks).look_again(statuses)
+
+
+def check_hosts(connection: Connection, cluster: Cluster) -> HostChecks:
+    """Check the hosts of a cluster against its present HSMs."""
+    from hsmctl.app.cluster_clients import check_clients
+
+    try:
+        cluster = connection.account.cluster(cluster.cluster_id)
+    except HsmctlError:  # the refresh reports that
+        return {}
+    try:
+        return check_clients(connection, cluster, seconds_left())
+    except HsmctlError as error:
+        return dict.fromkeys(client_host_names(connection.context_of(cluster)), Failed(error))
+
+
+def read_memory(connection: Connection, cluster: Cluster) -> Outcome[Memory]:
+    """Read what earlier checks have stored about a cluster."""
+    from hsmctl.status.status import StatusChecks
+
+    return connection.use(StatusChecks).stored(cluster.cluster_id)
+
+
+def running_elsewhere(connection: Connection, account: str, region: str) -> list[Operation]:
+    """Return the operations of other processes in this account and region, from the journal as it was just read."""
+    from hsmctl.status.unfinished import UnfinishedWorkFinder
+
+    return [
+        operation
+        for operation in connection.use(UnfinishedWorkFinder).last_running
+        if operation.plan.account in ("", account)
+        and operation.plan.region in ("", region)
+        and (connection.operations.running_elsewhere(operation) or _is_local_other(connection, operation))
+    ]
+
+
+def _is_local_other(connection: Connection, operation: Operation) -> bool:
+    return connection.operations.holder(operation) not in (None, os.getpid())
+
+
+def read_unfinished_work(connection: Connection) -> tuple[UnfinishedWork, ...]:
+    """Read interrupted operations and what drills left."""
+    from hsmctl.status.rules.unfinished import of_interrupted
+    from hsmctl.status.unfinished import UnfinishedWorkFinder
+
+    finder = connection.use(UnfinishedWorkFinder)
+    if has_only_tokens(connection.context):  # the journal also has the work of other contexts, which needs AWS
+        return tuple(of_interrupted(operation) for operation in finder.interrupted() if not operation.plan.account)
+    return finder.read(seconds_left())

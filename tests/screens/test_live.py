@@ -1,0 +1,238 @@
+"""With the UI already open, it follows every fault of the lab as `status --all` does, and at a stated cost."""
+
+import re
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
+from hsmctl.screens.frame.session_app import AWS_EVERY
+from hsmctl.screens.state.context_session import ContextSession
+from support.command_run import hsmctl
+from support.screens.stage import NEVER, staged
+from support.state.remembered import keep, said
+from support.sync.applications import owned_key
+from support.world import CLUSTER, HSMS
+from support.world_faults import FAULTS, KEY, SICK, USER, healthy
+from textual.events import AppBlur, AppFocus
+
+from hsmctl.base.errors import UsageError
+from hsmctl.base.settings import ContextKind
+from hsmctl.net.io.aws_network import AwsNetwork
+from hsmctl.status.rules.problem import Cause
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
+
+ALL_TABS = ("overview", "cluster", "key", "sync", "net", "user", "backups", "clients", "kms", "fleet")
+TABS_BY_TOPIC = {
+    "keys": {"key", "sync"},
+    "users": {"user", "sync"},
+    "reach": {"net", "clients"},
+    "backup": {"backups"},
+    "kms": {"kms"},
+}
+TABS_BY_CAUSE = {
+    Cause.NOT_CONNECTED: {"net", "sync"},
+    Cause.LOGIN_REFUSED: {"user", "sync"},
+    Cause.CLIENT_SETUP: {"clients"},
+}
+REPEATED = (
+    "cloud-failing",
+    "region-down",
+    "replication-cut",
+    "certificate-wrong",
+    "certificate-expired",
+    "client-strict-list",
+)
+DISTINCT_FAULTS = list({fault: name for name, fault in FAULTS.items() if name not in REPEATED}.values())
+"""One name for each thing that the lab's faults do to the world."""
+SHOWN_IN_TABS = ("node-frozen", "key-missing", "user-password", "net-zone-detached")
+"""The faults for which the short form also visits tabs; otherwise it reads only the overview."""
+PASS = re.compile(r"^ +✓ [A-Z]{2}[A-Z ]+  ", re.MULTILINE)
+
+
+def world_with_key():
+    world = healthy()
+    cluster = world.plane.held[CLUSTER]
+    world.plane.held[CLUSTER] = replace(cluster, subnets={hsm.zone: hsm.subnet_id for hsm in cluster.hsms})
+    key = owned_key(1, KEY, USER, attributes={"encrypt": True, "never-extractable": True, "sensitive": True})
+    world.consoles.cluster.keys = (key,)
+    world.tokens.held[CLUSTER] = [as_key(key)]
+    return world
+
+
+def ordinary(world):
+    return replace(world.context, kind=ContextKind.AWS)
+
+
+@asynccontextmanager
+async def open_after_a_pass(world, folder, size=(80, 24)):
+    connection = world.hsmctl(ordinary(world), folder=folder)
+    async with staged(connection, size, start_on="overview", every=NEVER) as stage:
+        await stage.press("c")
+        await stage.sees("✓ HEALTHY")
+        await stage.settle()
+        yield stage
+
+
+async def visit(stage, noun):
+    stage.app.go(noun, stage.app.session.fleet.cluster(CLUSTER))
+    await stage.shows(noun)
+    await stage.settle()
+
+
+def inject(fault, world, connection):
+    """A fault of the network also moves the client, so the connection gets that network and that client."""
+    FAULTS[fault](world)
+    connection.use(AwsNetwork).__dict__.update(vars(world.network))
+    object.__setattr__(connection.context.clients[0], "source", world.source)
+
+
+def status_in_a_shell(fault):
+    """Return what `status --all` prints after the same history. It begins with the sign of its level."""
+    world = world_with_key()
+    hsmctl(world, "status", "--all", context=ordinary(world))
+    world.clock.sleep(100)
+    FAULTS[fault](world)
+    answer = hsmctl(world, "status", "--all", context=ordinary(world))
+    return " ".join((answer.out + answer.err).split())
+
+
+def troubled_tabs(problems):
+    tabs = {"overview", "fleet"} if problems else set()
+    for problem in problems:
+        tabs |= TABS_BY_CAUSE.get(problem.cause) or TABS_BY_TOPIC.get(problem.topic, {"cluster"})
+    return tabs
+
+
+def assert_no_tick_on_a_subject(stage):
+    problems = [part for problem in stage.app.sessions.problems for part in (problem, *problem.consequences)]
+    text = stage.text
+    for problem in problems:
+        for name in filter(None, (*problem.hsms, problem.client, problem.about)):
+            assert not re.search(rf"✓ {re.escape(name)}(?![\w-])", text), text
+    if stage.noun in troubled_tabs(stage.app.sessions.problems):
+        assert not PASS.search(text), text
+
+
+def assert_f_is_printed(stage, printed):
+    """On Network, the step `net explain` has been taken, and `f` is the fix that this command prints."""
+    fix = stage.app.current_screen.selected_fix
+    if stage.noun == "overview":
+        assert bool(fix) == ("next:" in printed), printed
+    if stage.noun != "net" and "next:" in printed:
+        step = " ".join(str(fix.command or fix.says).split())
+        assert all(word in printed for word in step.split()), f"{stage.text}\n{step}\n{printed}"
+
+
+@pytest.mark.parametrize(
+    ("trigger", "every_tab"),
+    [("c", False), pytest.param("c", True, marks=pytest.mark.slow), pytest.param("", True, marks=pytest.mark.slow)],
+    ids=["c", "c-every-tab", "no-key-every-tab"],
+)
+@pytest.mark.parametrize("fault", DISTINCT_FAULTS)
+async def test_the_open_ui_follows_every_fault(fault, trigger, every_tab, tmp_path):
+    printed = status_in_a_shell(fault)
+    world = world_with_key()
+    async with open_after_a_pass(world, tmp_path) as stage:
+        world.clock.sleep(100)
+        inject(fault, world, stage.app.session.connection)
+        if trigger:
+            await stage.press(trigger)
+        else:
+            stage.app.refresh_unasked()
+        await stage.settle()
+        header = stage.text.splitlines()[0]
+        assert re.search(rf"{re.escape(printed[0])} (\d+|no) problem", header), stage.text + printed
+        tabs = {"overview"}
+        if every_tab and stage.app.sessions.problems:
+            tabs = set(ALL_TABS)
+        elif fault in SHOWN_IN_TABS:
+            tabs = troubled_tabs(stage.app.sessions.problems) - {"fleet"}
+        for noun in filter(tabs.__contains__, ALL_TABS):
+            await visit(stage, noun)
+            assert_no_tick_on_a_subject(stage)
+            assert_f_is_printed(stage, printed)
+
+
+async def test_an_old_status_leaves_no_tick_on_any_subject(tmp_path):
+    """A view that drew a tick without `sign_of` would keep it."""
+    world = world_with_key()
+    async with open_after_a_pass(world, tmp_path, (120, 40)) as stage:
+        stage.app.refresh_every(0)
+        world.clock.sleep(601)
+        await stage.sees("? outdated", "? OUTDATED")
+        assert "✓" not in stage.text.partition("Recent events")[0]
+        for noun in ALL_TABS[1:]:
+            await visit(stage, noun)
+            assert not re.search(rf"✓ ({'|'.join((*HSMS, KEY, USER, 'app1', 'lab'))})", stage.text), stage.text
+            assert not PASS.search(stage.text), stage.text
+
+
+async def test_what_a_shell_finds_has_the_status_read_at_once(tmp_path):
+    world = world_with_key()
+    async with open_after_a_pass(world, tmp_path) as stage:
+        world.clock.sleep(1)
+        world.estate.sick.add(SICK)
+        keep(world, said("addresses", "app1", "app1 has an old address"))
+        stage.app.look()
+        await stage.sees(f"× {SICK}")
+
+
+async def test_metrics_are_read_less_often_without_the_focus(tmp_path):
+    world = world_with_key()
+    async with open_after_a_pass(world, tmp_path) as stage:
+        stage.app.post_message(AppBlur())
+        await stage.settle()
+        world.estate.sick.add(SICK)
+        world.clock.sleep(4 * AWS_EVERY)
+        stage.app.refresh_unasked()
+        await stage.settle()
+        assert f"✓ {SICK}" in stage.text, stage.text
+        stage.app.post_message(AppFocus())
+        await stage.sees(f"× {SICK}")
+
+
+async def read_session(world):
+    session = ContextSession(world.hsmctl(ordinary(world)), lambda _: None)
+    await session.look()
+    await session.refresh_status()
+    return session
+
+
+async def test_with_many_clusters_only_the_metrics_are_read_in_between():
+    world = world_with_key()
+    for letter in "bcdefghijklm":
+        cluster_id = f"cluster-{letter * 11}"
+        world.plane.held[cluster_id] = replace(world.plane.held[CLUSTER], cluster_id=cluster_id, hsms=())
+    session = await read_session(world)
+    before = session.fleet.statuses[CLUSTER].facts
+    world.estate.sick.add(SICK)
+    world.clock.sleep(4 * AWS_EVERY)
+    await session.refresh_status()
+    after = session.fleet.statuses[CLUSTER].facts
+    assert after.is_unhealthy(SICK)
+    assert after.reach is before.reach
+    assert after.backups is before.backups
+    world.clock.sleep(4 * AWS_EVERY)
+    await session.refresh_status()
+    assert session.fleet.statuses[CLUSTER].facts.reach is not before.reach
+
+
+@pytest.mark.parametrize("obstacle", ["", "never asked", "no focus", "too soon", "refused password", "cancelled"])
+async def test_when_a_check_is_repeated_unasked(obstacle):
+    world = world_with_key()
+    session = await read_session(world)
+    cluster = session.fleet.cluster(CLUSTER)
+
+    def cancel(_):
+        raise UsageError("no password", "it was not entered")
+
+    if obstacle == "refused password":
+        FAULTS["user-password"](world)
+    if obstacle == "cancelled":
+        session = ContextSession(world.hsmctl(ordinary(world), ask=cancel), lambda _: None)
+        await session.look()
+    if obstacle != "never asked":
+        await session.check_everything(cluster)
+    session.has_focus = obstacle != "no focus"
+    world.clock.sleep(60 if obstacle == "too soon" else 4 * AWS_EVERY)
+    assert session.due_repeats() == ([] if obstacle else [cluster])
