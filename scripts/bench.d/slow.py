@@ -12,6 +12,7 @@ import shlex
 import subprocess
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -29,6 +30,8 @@ FINDINGS = (0, 1)
 """The exit codes of a command that has seen everything, whatever it found."""
 TIMED_OUT = re.compile(r"timed out|no answer|--timeout", re.IGNORECASE)
 UI_SECONDS = 3600
+START_INTERVAL_SECONDS = 12
+"""A command computes mostly at its start. Started together, they would wait for a processor."""
 
 
 class Result(NamedTuple):
@@ -44,9 +47,12 @@ def main() -> None:
         pool = stack.enter_context(ThreadPoolExecutor(16 * len(factors)))
         for building in [pool.submit(build, lab, factor) for factor in factors for lab in labs[factor]]:
             building.result()
-        running = {}
-        for factor, (read_lab, changed_lab) in labs.items():
-            running[factor] = [pool.submit(job) for job in (*readers(read_lab), partial(change, changed_lab))]
+        running = defaultdict(list)
+        for factor in sorted(factors, key=float, reverse=True):
+            read_lab, changed_lab = labs[factor]
+            for job in (partial(change, changed_lab), *readers(read_lab)):
+                running[factor].append(pool.submit(job))
+                time.sleep(START_INTERVAL_SECONDS)
         results = {factor: [result for job in jobs for result in job.result()] for factor, jobs in running.items()}
     for factor, of_factor in results.items():
         print(f"delays x {factor}")
@@ -75,9 +81,9 @@ def readers(lab: ScratchLab) -> list[Callable[[], list[Result]]]:
     nagios = re.findall(r"^\$ hsmctl --lab (.* -o nagios)$", MANUAL, re.MULTILINE)
     all_keys = f"all {KEYS:,} keys"
     return [
-        partial(run, lab, setup, says=all_keys, has_context=False),
-        partial(run, lab, cron, says=all_keys),
         *(partial(run, lab, line) for line in nagios),
+        partial(run, lab, cron, says=all_keys),
+        partial(run, lab, setup, says=all_keys, has_context=False),
         partial(run, lab, "key list", says=f"{KEYS:,} objects"),
         partial(run, lab, "key list --all-users", says=all_keys),
         partial(run, lab, "key lint", codes=FINDINGS),
