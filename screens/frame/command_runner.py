@@ -62,6 +62,8 @@ class CommandRunner:
         command = fitting
         if command.name == REFRESH.name and MFA_CODES.ask_again():
             screen.hsmctl_app.look_anew()
+        elif command.name == REFRESH.name and screen.fleet.old_statuses:  # a tab's own data brings no tick back
+            screen.hsmctl_app.look(afresh=True)
         if command.name in (REFRESH.name, CHECK.name):
             screen.session.connection.passwords.forget_refused()
         if command.changes or command.form:

@@ -28,6 +28,7 @@ PROD = Context(
 def world(count: int = 5) -> World:
     """A cluster whose HSMs count five token keys; the crypto user sees some of them."""
     made = World()
+    del made.clients.hosts["app2"]  # the context does not have it
     made.consoles.cluster.keys = tuple(
         ReportedKey(
             reference=f"0x{number:016x}", label=f"key-{number}", coverage="full", owners={"crypto_user": "full"}

@@ -70,6 +70,8 @@ async def open_after_a_pass(world, folder, size=(80, 24)):
         await stage.press("c")
         await stage.sees("✓ HEALTHY")
         await stage.settle()
+        stage.app.look()  # notices the tests of the check, which would have the next refresh read everything
+        await stage.settle()
         yield stage
 
 
@@ -165,6 +167,9 @@ async def test_an_old_status_leaves_no_tick_on_any_subject(tmp_path):
             await visit(stage, noun)
             assert not re.search(rf"✓ ({'|'.join((*HSMS, KEY, USER, 'app1', 'lab'))})", stage.text), stage.text
             assert not PASS.search(stage.text), stage.text
+        await visit(stage, "user")
+        await stage.press("r")
+        await stage.sees("✓ PASSED")
 
 
 async def test_what_a_shell_finds_has_the_status_read_at_once(tmp_path):
