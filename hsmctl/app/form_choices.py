@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, first
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Pick, first
 from hsmctl.aws.cluster import Cluster
 from hsmctl.token.rules.cloudhsm import CloudHsm
 from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec
@@ -82,7 +82,18 @@ def narrow_choices(
         offered = [word for word in fields["purpose"].choices if word not in USE_WORDS]
         typed = [word for word in values.get("purpose", ()) if word in USE_WORDS]
         fields["purpose"] = replace(fields["purpose"], choices=(*offered, *typed))
+        chosen_kind = first(values, "kind") or ("kind" in fields and fields["kind"].default)
+        if chosen_kind in (KeyKind.AES, KeyKind.GENERIC):
+            fields["purpose"] = _for_secret_key(fields["purpose"])
     return replace(form, fields=tuple(fields.values()))
+
+
+def _for_secret_key(purpose: Field) -> Field:
+    """Call the signature of a secret key what it is: a MAC, which nobody can verify without the key."""
+    words = {choice: choice_words(purpose, choice) for choice in purpose.choices}
+    if "sign" in words:
+        words["sign"] = ("MAC", "authenticates messages")
+    return replace(purpose, picks=tuple(Pick(choice, *name_and_meaning) for choice, name_and_meaning in words.items()))
 
 
 def _only(field: Field, choices: Iterable[str]) -> Field:

@@ -181,12 +181,26 @@ def settled(layout: Layout, given: FieldValues) -> Form:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ResultSummary:
+    """A command's result in parts that a window lays out."""
+
+    mark: Mark = Mark.REPORTED
+    headline: str
+    facts: Sequence[tuple[str, str]]
+    """Names and values."""
+    notes: Sequence[str] = ()
+    """Lines that may begin with a sign."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class FormAnswer:
     """The result of a form: a plan to confirm, or the command's output."""
 
     plan: Plan | None = None
     lines: tuple[str, ...] = ()
     code: int = 0
+    summary: ResultSummary | None = None
+    """What a window shows in the place of `lines`."""
 
 
 def words(form: Form, filled: FieldValues) -> tuple[str, ...]:

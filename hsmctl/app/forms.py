@@ -8,31 +8,58 @@ from __future__ import annotations
 
 import io
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from dataclasses import field as attribute
+from datetime import datetime
 from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
 from hsmctl.app.cluster_clients import check_clients
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, words
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, ResultSummary, words
 from hsmctl.app.form_labels import field_help, field_label, form_title
 from hsmctl.app.plans import blocked_zones, end_if_parked, playbook_of, with_guards, with_warnings
 from hsmctl.app.root import MODULES, complaint
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import printable
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.output import Output
 from hsmctl.cli.parameters import Completed, OutputPath, current_names, is_rare
 from hsmctl.cli.session import Session, shell_context_of_ui
 from hsmctl.cli.verb import Noun, Shared, Verb
+from hsmctl.cli.view import Origin, View
 
 if TYPE_CHECKING:
     from hsmctl.connection import Connection
 
+T = TypeVar("T")
+
 _OURS = frozenset({"dry_run", "confirm", "break_glass", "save", "update_clients", "allow_stale_clients", "only_host"})
 """Options that a form leaves out: the UI confirms plans in its own window, which also asks about client hosts,
 and allows changes with `:arm`. Its screens share one connection, which a form must not tie to one host."""
+
+
+@dataclass(kw_only=True)
+class _FormOutput(Output):
+    """Also keeps the answer as a document, and what was said beside it."""
+
+    document: object = None
+    remarks: list[str] = attribute(default_factory=list)
+
+    def answer(
+        self, view: View[T], document: T, origin: Origin, now: datetime, warnings: tuple[str, ...], code: int
+    ) -> int:
+        self.document = self.runnable(document)
+        if self.risk:
+            self.remarks.append(f"{Mark.BAD.glyph} {self.risk}")
+        return super().answer(view, document, origin, now, warnings, code)
+
+    def say(self, line: str) -> None:
+        self.remarks.append(printable(self.runnable(line)))
+        super().say(line)
 
 
 def form(path: Sequence[str]) -> Form:
@@ -80,6 +107,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     command = _command(form.path)
     found = list[Plan]()
     out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", newline="\n")
+    output = _FormOutput(stdout=out, stderr=out, environ={})
     session = Session(
         playbook=playbook_of,
         with_warnings=with_warnings,
@@ -87,7 +115,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         end_if_parked=end_if_parked,
         check_clients=check_clients,
         blocked_zones=blocked_zones,
-        out=Output(stdout=out, stderr=out, environ={}),
+        out=output,
         environ={},
         logs=False,
     )
@@ -111,7 +139,18 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     if found:
         return FormAnswer(plan=found[0])
     out.seek(0)
-    return FormAnswer(lines=tuple(out.read().splitlines()), code=code)
+    return FormAnswer(lines=tuple(out.read().splitlines()), code=code, summary=_summary(form, output))
+
+
+def _summary(form: Form, output: _FormOutput) -> ResultSummary | None:
+    if form.path[0] != "key":
+        return None
+    from hsmctl.app.key_results import key_result
+
+    summary = key_result(form.path[-1], output.document)
+    if summary is None:
+        return None
+    return replace(summary, notes=(*summary.notes, *output.remarks))
 
 
 def _break_glass(connection: Connection, form: Form) -> Iterator[str]:

@@ -562,7 +562,9 @@ class ClusterUp(Service):
             if "skip" in request.identity:
                 yield "the hardware is not verified: the cluster stays marked UNVERIFIED"
         if needs_activation(cluster) and all(user.role is not Role.ADMIN for user in target.users):
-            yield "AWS cannot recover a lost admin password; --second-sink WHERE adds a second admin"
+            in_window = "the form can add a second admin"
+            second_admin = OptionAdvice("--second-sink WHERE adds a second admin", in_window=in_window)
+            yield "AWS cannot recover a lost admin password; " + second_admin
         users = target.users
         if needs_activation(cluster):
             users = (target.admin, *users)

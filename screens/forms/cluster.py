@@ -83,7 +83,7 @@ def _cost(context: Context, count: int, present: int = 0) -> str:
         return ""
     if context.price_per_hour is None:
         noun = "more HSM" if present else "HSM"
-        return f"Cost: {counted(count, noun)}, billed by the hour (price_per_hour is not set)"
+        return f"Cost: {counted(count, noun)}, billed by the hour"
     hourly = count * context.price_per_hour
     return f"Cost: +{hourly:.2f} USD per hour, about {hourly * _HOURS_A_MONTH:,.0f} USD a month"
 

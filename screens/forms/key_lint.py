@@ -1,4 +1,4 @@
-"""Says below a field that `key lint` will flag the key that results from its value. Lint's own rules decide."""
+"""Says below a field that Keys will warn of the key that results from its value. The rules of `key lint` decide."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def with_lint_remarks(layout: Layout, situation: Situation) -> Layout:
         with suppress(UsageError):  # the command says what is wrong with the values
             for rule_id, broken in reversed(_broken_rules(situation, given)):
                 if name := next((name for name in _CAUSES[rule_id] if name in given), ""):
-                    says = f"Lint will flag {rule_id}: it {broken.saw}"
+                    says = f"Keys will warn that it {broken.saw}; w accepts that"
                     fields[name] = replace(fields[name], remark=(Mark.ATTENTION, says))
         return replace(form, fields=tuple(fields.values()))
 

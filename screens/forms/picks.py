@@ -82,7 +82,8 @@ def _picks(situation: Situation, kind: ArgumentKind) -> tuple[Pick, ...]:
         return _region_picks(situation)
     if kind is ArgumentKind.CLUSTER:
         return tuple(Pick(cluster.cluster_id, meaning=cluster.name) for cluster in situation.clusters)
-    return tuple(Pick(value) for value in situation.listed.get(kind, ()))
+    zones = {hsm.hsm_id: hsm.zone for cluster in situation.clusters for hsm in cluster.hsms}
+    return tuple(Pick(value, meaning=zones.get(value, "")) for value in situation.listed.get(kind, ()))
 
 
 def _region_picks(situation: Situation) -> tuple[Pick, ...]:

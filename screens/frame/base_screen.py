@@ -20,6 +20,7 @@ from hsmctl.screens.frame.reloader import Reloader
 from hsmctl.screens.frame.row_filter import RowFilter
 from hsmctl.screens.frame.screen_bars import ScreenBars
 from hsmctl.screens.frame.unavailable_command import why_refused
+from hsmctl.screens.frame.zoom import Zoom
 from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.command_list import ATTENTION, COMMON, FIX, SYNC
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
@@ -58,6 +59,8 @@ class BaseScreen(DataScreen):
     """A screen with the commands that all screens have, which refreshes itself while it is visible."""
 
     BINDINGS = bindings(COMMON)
+    ALLOW_IN_MAXIMIZED_VIEW = "Header, KeyLine, FilterLine, CommandLine, OperationStrip"
+    ESCAPE_TO_MINIMIZE = False  # escape first closes a line that is typed in
     own: OwnData[Any] | None = None
     """What the screen reads for itself, if that is one thing."""
 
@@ -76,6 +79,7 @@ class BaseScreen(DataScreen):
         self._bars = ScreenBars(self, self.menu)
         self._row_filter = RowFilter(self)
         self._reloader = Reloader(self, session)
+        self._zoom = Zoom(self)
         self._set_up = False
 
     def compose(self) -> ComposeResult:
@@ -121,6 +125,7 @@ class BaseScreen(DataScreen):
             for session in self.hsmctl_app.sessions.members:
                 session.notice_age()
             self._reloader.catch_up()
+            self._zoom.end_if_gone()
             self.hsmctl_app.name_skipped_hosts()
             self.update_header()
             self.verdict.update()
@@ -230,11 +235,17 @@ class BaseScreen(DataScreen):
         self.navigation.go(noun, name)
 
     def action_back(self) -> None:
-        """Remove the filter, or go up."""
+        """Remove the filter, show all panels again, or go up."""
         if self._row_filter.is_open:
             self._row_filter.leave(drop=True)
+        elif self._zoom.is_on:
+            self._zoom.end()
         else:
             self.navigation.go_up()
+
+    def action_zoom(self) -> None:
+        """Show the panel with the cursor at full size, or the next one."""
+        self._zoom.show_next()
 
     async def action_filter(self) -> None:
         """Open the filter line."""

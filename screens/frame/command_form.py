@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
@@ -21,15 +20,14 @@ from hsmctl.screens.state.background_threads import call
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.typed_settings import TypedSettings, shell_line
+from hsmctl.screens.widgets.answer_text import answer_lines
 from hsmctl.screens.widgets.form_window import FormWindow
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.result_window import ResultWindow
 
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, first, settled
 from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
-from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.base.settings.loader import config_path
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.base_screen import BaseScreen
@@ -163,6 +161,8 @@ _RESULT_NAMES: dict[tuple[str, ...], tuple[str, str]] = {
     ("client", "add"): ("clients", "host"),
 }
 """By command: the table that lists its result, and the field with the name of that row."""
+_WINDOW_WIDTH = 110
+_FRAME_WIDTH = 6
 _APPROVAL = "bundle"
 """The field with the file of a quorum approval."""
 
@@ -214,9 +214,7 @@ async def _run_form(
     if subject and screen.table.lists_targets and screen.target_name != screen.runner.form_target:
         screen.warn("the list has changed since that key was pressed; select again")
         return
-    other_contexts = screen.hsmctl_app.other_contexts
-    environ = other_contexts.command.environ if other_contexts else os.environ
-    settings = TypedSettings(screen.session.connection, config_path(environ))
+    settings = TypedSettings(screen.session.connection, screen.hsmctl_app.config_file)
     run = _FormRun(screen, screen.session, window, form, filled, subject, settings, screen.table.rows.items)
     has_all_values = is_complete(form, {**typed, **filled}) and all(typed.values())
     at_once = has_all_values and (bool(arguments) or command.at_once)
@@ -419,7 +417,9 @@ def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
     title = form.title
     if answer.code:
         title += f" · exit {answer.code}"
-    screen.app.push_screen(ResultWindow(title, list(_lines(answer.lines))))
+    screen.app.push_screen(
+        ResultWindow(title, answer_lines(answer, min(screen.size.width, _WINDOW_WIDTH) - _FRAME_WIDTH))
+    )
 
 
 def context_options(context: Context) -> tuple[str, ...]:
@@ -430,13 +430,3 @@ def context_options(context: Context) -> tuple[str, ...]:
         return ("-c", context.name)
     chosen = {"--profile": context.profile, "--region": context.region}
     return tuple(word for option, value in chosen.items() if value for word in (option, value))
-
-
-def _lines(output: Iterable[str]) -> Iterable[Spans]:
-    """Colour the symbols at the beginning of lines."""
-    marks = {mark.glyph: mark for mark in Mark}
-    for line in output:
-        if mark := marks.get(line[:1]):
-            yield sign(mark), (line[1:], TextRole.PLAIN)
-        else:
-            yield ((line, TextRole.PLAIN),)

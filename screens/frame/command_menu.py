@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from hsmctl.screens.frame.data_screen import DataScreen
@@ -63,11 +63,11 @@ class CommandMenu:
 
     def open_actions(self) -> None:
         """Open the menu of everything that can be done here; what does not fit the selected item comes last."""
-        from hsmctl.screens.widgets.actions_window import menu_of
+        from hsmctl.screens.state.action_groups import grouped_actions
 
         screen = self._screen
-        offers = sorted(menu_of(self.offers()), key=lambda offer: bool(screen.why_unfit(offer.command)))
-        self.open(f"Actions · {screen.target_name or screen.opened_by.title}", offers)
+        groups = grouped_actions(self.offers(), screen.opened_by, screen.target_name, screen.why_unfit)
+        self._open_groups(f"Actions · {screen.target_name or screen.opened_by.title}", groups)
 
     def open_other_screens(self) -> None:
         """Open the menu of the screens that have no tab."""
@@ -78,10 +78,13 @@ class CommandMenu:
 
     def open(self, title: str, offers: Sequence[Offer]) -> None:
         """Open a menu of these commands."""
+        self._open_groups(title, {"": offers})
+
+    def _open_groups(self, title: str, groups: Mapping[str, Sequence[Offer]]) -> None:
         from hsmctl.screens.widgets.actions_window import ActionsWindow
 
         self._screen.table.keep_selection()
-        self._screen.app.push_screen(ActionsWindow(title, offers, partial(self._choose, self._screen.target_name)))
+        self._screen.app.push_screen(ActionsWindow(title, groups, partial(self._choose, self._screen.target_name)))
 
     def _choose(self, target_name: str | None, command: UiCommand) -> None:
         if (command.form or command.changes) and target_name not in (None, self._screen.target_name):

@@ -19,6 +19,7 @@ from hsmctl.screens.state.session_group import context_name
 from hsmctl.screens.state.shared_forms import APPROVE
 from textual.worker import WorkerError
 
+from hsmctl.app.form_fields import FieldValues, FormAnswer
 from hsmctl.app.plan_secrets import PlanSecrets, Question, Refusal
 from hsmctl.app.plans import client_choice, with_warnings
 from hsmctl.base.errors import HsmctlError
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from textual.worker import Worker
 
     from hsmctl.app.form_fields import Field
+    from hsmctl.base.command import Command
     from hsmctl.base.secret import Secret
 
 CANCELLED = "cancelled; nothing was changed"
@@ -106,7 +108,12 @@ async def confirm_and_apply(
             return True
         confirmed = None
         if offer:
-            actions = PlanActions(accept=review.accept, run_fix=review.run_fix, check_again=partial(review.offer, make))
+            actions = PlanActions(
+                accept=review.accept,
+                run_fix=review.run_fix,
+                check_again=partial(review.offer, make),
+                ask_settings=review.ask_settings,
+            )
             where = context_name(session)
             confirmed = await window.ask(
                 ConfirmWindow(offer, where=where, command=command, fields=fields, actions=actions)
@@ -212,6 +219,8 @@ class _Review:
     def _make_checked_offer(self, make: Callable[[], Plan]) -> tuple[PlanOffer, PlanSecrets]:
         from hsmctl.screens.frame.plan_fixes import plan_fixes
 
+        from hsmctl.app import forms
+
         connection = self._session.connection
         connection.passwords.forget_refused()
         variants = [with_warnings(connection, self._with_saving(make()))]
@@ -226,10 +235,46 @@ class _Review:
         without_clients = plans[1] if len(plans) > 1 else None
         secrets = PlanSecrets(connection, new_operation("", plans[0]))
         fixes = plan_fixes(plans, self._screen, self._verb)
-        name = self._cluster_name(plans[0])
-        return PlanOffer(
-            plans[0], without_clients, secrets.questions(), fixes, cluster, name, connection.context, self._verb
-        ), secrets
+        offer = PlanOffer(
+            plan=plans[0],
+            without_clients=without_clients,
+            questions=secrets.questions(),
+            fixes=fixes,
+            cluster=cluster,
+            cluster_name=self._cluster_name(plans[0]),
+            context=connection.context,
+            verb=self._verb,
+            options=forms.form(self._verb.split()).fields if self._verb else (),
+            settings=self._savable_settings(plans[0]),
+        )
+        return offer, secrets
+
+    def _savable_settings(self, plan: Plan) -> Sequence[Command]:
+        """Return the settings that a plan advises, if its context is in the configuration file."""
+        from hsmctl.screens.state.plan_wording import advised_settings
+        from hsmctl.screens.state.saved_settings import is_saved
+
+        commands = advised_settings(plan)
+        with suppress(HsmctlError):  # the plan then shows the commands, which name the cause
+            if commands and is_saved(self._session.connection.context, self._screen.hsmctl_app.config_file):
+                return commands
+        return ()
+
+    async def ask_settings(self, commands: Sequence[Command]) -> bool:
+        """Open the form for these `config set` commands on top of the plan. Returns whether any was saved."""
+        from hsmctl.screens.forms.advised_settings import set_advised, settings_form
+        from hsmctl.screens.state.saved_settings import save_settings
+        from hsmctl.screens.widgets.form_window import FormWindow
+
+        app = self._screen.hsmctl_app
+        connection = self._session.connection
+
+        def save(values: FieldValues) -> FormAnswer:
+            save_settings(connection, app.config_file, partial(set_advised, commands, connection.context.name, values))
+            return FormAnswer()
+
+        window = FormWindow(settings_form(commands), {}, save, note=f"They are saved in {app.config_file}.")
+        return isinstance(await app.push_screen(window, wait_for_dismiss=True), FormAnswer)
 
     def _with_saving(self, plan: Plan) -> Plan:
         """Add the saving of settings to a plan, except in the lab, which writes its context anew at every start."""

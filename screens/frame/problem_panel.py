@@ -15,7 +15,7 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.table import Table
 
-from hsmctl.base.text_format import age, clock_time
+from hsmctl.base.text_format import age, clock_time, some
 
 if TYPE_CHECKING:
     from hsmctl.status.rules.problem import Problem
@@ -69,20 +69,38 @@ class ProblemPanel(Panel):
             most_lines = 3
         else:
             most_lines = 2
-        _, explanation = split_title(problem.summary or problem.says, self.table.filling_width)
+        _, explanation = split_title(problem.summary or problem.says, _short_title(problem), self.table.filling_width)
         if problem.sync_finding and not (problem.remedy.repair and problem.remedy.repair.awaits_last_check):
             for remark in (problem.sync_finding.effect, problem.sync_finding.caution):
                 longer = f"{explanation} {remark}".strip()
                 if not explanation or len(wrap_text(longer, width - 3)) <= most_lines:
                     explanation = longer
         explanation = explanation or problem.next_step.says
+        explanation = whole_clauses(explanation, width - 3, max(most_lines, _CAUSE_LINES))
         spans = ("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)
-        lines = wrap_spans(spans, width, max(most_lines, _CAUSE_LINES)) if explanation else ()
+        lines = wrap_spans(spans, width) if explanation else ()
         return [*lines, self._keys(problem, width)]
 
 
-def split_title(says: str, width: int) -> tuple[str, str]:
-    """Return the clauses that fit beside a sign in a row of this width, and the rest of the sentence."""
+def whole_clauses(text: str, width: int, most_lines: int) -> str:
+    """Leave out the last clauses of a text until it fits into so many lines. The first one always stays."""
+    while len(wrap_text(text, width)) > most_lines and (end := max(text.rfind(f"{mark} ") for mark in ";.")) > 0:
+        text = text[:end] + "."
+    return text
+
+
+def _short_title(problem: Problem) -> str:
+    subject = problem.client or problem.about or some(problem.hsms)
+    if subject in problem.brief:
+        return capital(problem.brief)
+    return f"{subject}: {problem.brief}"
+
+
+def split_title(says: str, short_title: str, width: int) -> tuple[str, str]:
+    """Return the clauses that fit beside a sign in a row of this width, and the rest of the sentence.
+
+    If not even the first clause fits, the row has the `short_title`, and the rest is the whole sentence.
+    """
     says = sentence(says)
     room = max(_SHORTEST_TITLE, width - 2)
     if len(says) <= room:
@@ -91,8 +109,7 @@ def split_title(says: str, width: int) -> tuple[str, str]:
     end = max(says.rfind(f"{mark} ", 0, room + 2) for mark in ":;.")
     if end >= _SHORTEST_TITLE:
         return says[:end], sentence(says[end + 2 :])
-    beginning = wrap_text(says, room - 2)[0]
-    return f"{beginning} …", says[len(beginning) :].lstrip()
+    return short_title, says
 
 
 def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: Sequence[TableColumn[Problem]]) -> None:
@@ -151,7 +168,7 @@ def problem_columns(
         return sign(problem.mark), (f" {_whose(problem)}", name_role)
 
     def what(problem: Problem) -> Spans:
-        words, _ = split_title(problem.summary or problem.says, table.filling_width)
+        words, _ = split_title(problem.summary or problem.says, _short_title(problem), table.filling_width)
         if of_several:
             return ((words, TextRole.PLAIN),)
         return (sign(problem.mark), (f" {words}", TextRole.STRONG))

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from abc import abstractmethod
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.screens.state.background_commands import BackgroundCommands
@@ -68,6 +70,13 @@ class SessionApp(BaseApp[None]):
         self._cluster_id = ""
         self.last_token: ShownToken | None = None
         """The token whose screens were shown last, unless a cluster or all clusters were shown since."""
+
+    @property
+    def config_file(self) -> Path:
+        """Return the path of the configuration file, which need not exist."""
+        from hsmctl.base.settings.loader import config_path  # the first frame does not need it
+
+        return config_path(self.other_contexts.command.environ if self.other_contexts else os.environ)
 
     @property
     @abstractmethod

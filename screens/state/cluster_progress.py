@@ -42,7 +42,24 @@ class Stage(IntEnum):
     USERS = 9
     MORE_HSMS = 10
 
+    @property
+    def title(self) -> str:
+        """Return its name in lists."""
+        return _TITLES[self]
 
+
+_TITLES = {
+    Stage.PREPARE: "Prepare",
+    Stage.CLUSTER: "Cluster",
+    Stage.FIRST_HSM: "First HSM",
+    Stage.VERIFY: "Verify hardware",
+    Stage.SIGN: "Sign certificate",
+    Stage.CLIENT: "Client host",
+    Stage.INITIALIZE: "Initialize",
+    Stage.ACTIVATE: "Activate",
+    Stage.USERS: "Crypto user",
+    Stage.MORE_HSMS: "More AZs",
+}
 _OF_PLAN = {
     "Passwords": Stage.PREPARE,
     "Cluster": Stage.CLUSTER,

@@ -91,6 +91,7 @@ DETAIL_DOWN = UiCommand(
 DETAIL_UP = UiCommand(
     name="detail_up", label="scroll details up", help="scroll the details up", key="left_square_bracket"
 )
+ZOOM = UiCommand(name="zoom", label="full size", help="show a panel at full size; again for the next panel", key="z")
 SHELL = UiCommand(
     name="shell", help="open a shell on a client host", key="S", takes=ArgumentKind.CLIENT, available=has_client_host
 )
@@ -177,6 +178,7 @@ BASIC = (
     COPY_FIX,
     DETAIL_DOWN,
     DETAIL_UP,
+    ZOOM,
     SHELL,
 )
 SECTIONS = (("Every screen", BASIC), ("Tables and refresh", LOOKING), ("Session", SESSION))

@@ -592,8 +592,12 @@ class ContextSession:
         return frozenset()
 
     def _set_fleet(self, fleet: FleetState) -> None:
+        runs = (*fleet.unread_runs, *self._runs_elsewhere)
+        running_ids = frozenset(run.operation_id for run in runs if run.operation_id and not run.error)
+        if running_ids:
+            fleet = fleet._replace(unfinished=tuple(work for work in fleet.unfinished if work.about not in running_ids))
         if fleet.clusters is not None:
-            fleet = self._facts.judge(fleet, self.connection.context, self.connection.clock.now())
+            fleet = self._facts.judge(fleet, self.connection.context, self.connection.clock.now(), running_ids)
         self.fleet = fleet._replace(old_statuses=self._old_statuses(fleet))
         self._publish(self.fleet)
 

@@ -11,9 +11,11 @@ from functools import partial
 from hsmctl.screens.state.hints import error_hint
 
 from hsmctl.app.form_fields import Field, FieldKind, Form
-from hsmctl.base.command import Advice, Blank, Command, OptionAdvice, joined, option_values, parts_of
+from hsmctl.base.command import Advice, Blank, Command, OptionAdvice, commands_in, joined, option_values, parts_of
 from hsmctl.base.errors import HsmctlError, TimedOut
+from hsmctl.base.settings.hints import ADD_CLIENT
 
+_TO_NEW_CLIENT = "press esc, then @ and +"
 _OPTION = re.compile(r"(?:\b(add|use|give|omit|leave out) )?(?<![\w-])(--[a-z][a-z-]*)(?: ([^\s,;-][^\s,;]*))?")
 _COMMAND_LINE = re.compile(r"\b(?:hsmctl|cloudhsm-cli|openssl|configure-\w+) [^;,:]*$")
 _PLACEHOLDER = re.compile(r"[A-Z_]{2,}\.?")
@@ -37,10 +39,18 @@ def with_fields_named(form: Form) -> Form:
     return replace(form, help=_name_fields(form.help, form), fields=tuple(fields))
 
 
+def name_options(text: str, fields: Sequence[Field]) -> str:
+    """Return a plan's text with the labels of fields in the place of options, except in commands."""
+    reword = partial(_reword_option, fields, is_advice=False)
+    return joined("", (part if isinstance(part, Advice) else _OPTION.sub(reword, part) for part in parts_of(text)))
+
+
 def back_to_form(part: str, fields: Sequence[Field]) -> str:
     """Return a part of a plan's advice; for a `config set` that its form can do, the way to those fields."""
     if setters := _fields_set_by(part, fields):
         return "press esc and " + " and ".join(map(_instruction, setters))
+    if part in commands_in(ADD_CLIENT):
+        return _TO_NEW_CLIENT
     return part
 
 
@@ -68,7 +78,7 @@ def _name_fields(text: str, form: Form, *, is_advice: bool = False) -> str:
         elif not isinstance(part, Advice):
             reworded += _OPTION.sub(partial(_reword_option, form.fields, is_advice=is_advice), part)
         elif not (fields := _fields_set_by(part, form.shown)):
-            reworded += part
+            reworded += back_to_form(part, ())
         elif all(_title(field) in reworded for field in fields):  # the setting was another way to the same field
             reworded = reworded.rsplit(", or ", 1)[0]
         else:

@@ -29,6 +29,8 @@ def why_unfit_for(row: KeyRow, command: str) -> str:
     kinds, kinds_in_words = _NEEDED_KINDS.get(command, ((row.kind,), ""))
     if row.kind not in kinds:
         return f"needs {kinds_in_words}"
+    if (command, row.kind) == ("sign", "secret"):
+        return "a secret key computes a MAC instead"
     if command in NEEDED_USES and not _may(row, NEEDED_USES[command]):
         return f"{key.identity} cannot {NEEDED_USES[command]}"
     is_wrapped = command == "wrap" or (command, row.kind) == ("export", "secret")

@@ -6,7 +6,7 @@ The time grows with the number of keys, so all of this runs on a thread.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
@@ -41,8 +41,9 @@ from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.key_age import KeyOrigins, ages_of
 from hsmctl.key.rules.key_conditions import KeyAge
-from hsmctl.key.rules.lint import KeyRecords, LintOptions, judge
+from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, WaivedKeys, judge
 from hsmctl.key.rules.lint_rules import Doubt, Violation
+from hsmctl.key.rules.lint_waivers import key_name
 from hsmctl.key.rules.sharing import Reports, reports_of, users_of
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause
@@ -140,6 +141,8 @@ class KeyRow(NamedTuple):
     age: KeyAge | None = None
     is_foreign: bool = False
     """Whether only other crypto users than the token's own can see it."""
+    accepted: Sequence[WaivedKeys] = ()
+    """The findings that a waiver accepts."""
 
     @property
     def key(self) -> Key:
@@ -260,13 +263,6 @@ def keys_seen_by(user: str, rows: Sequence[KeyRow]) -> list[Key]:
     return keys
 
 
-def lint_mark(violation: Violation) -> Mark:
-    """Return the symbol of a lint finding."""
-    if violation.rule.severity in (Severity.CRITICAL, Severity.HIGH):
-        return Mark.BAD
-    return Mark.ATTENTION
-
-
 def key_rows(
     connection: Connection,
     cluster: Cluster | None,
@@ -292,7 +288,14 @@ def key_rows(
     ages = {}
     if origins and not isinstance(origins, Doubt):
         ages = ages_of(keys, origins, now)
-    violations = _violations(connection, cluster, all_keys, origins, reports)
+    lint = _lint(connection, cluster, all_keys, origins, reports)
+    violations = defaultdict(list)
+    for violation in lint.findings:
+        violations[_distinct(violation.key)].append(violation)
+    waived_by_name = defaultdict(list)
+    for waived in lint.waived:
+        for name in set(waived.names):
+            waived_by_name[name].append(waived)
     evidence = check.coverage.evidence if check.coverage else None
     checked_reports: Reports = {}
     if evidence:
@@ -368,12 +371,13 @@ def key_rows(
         half_reports = [report_of(half) for half in halves]
         sync = min(map(sync_of, halves, half_reports), key=lambda half_sync: rank(half_sync.mark))
         broken = [violation for half in halves for violation in violations.get(_distinct(half), ())]
-        broken.sort(key=lambda violation: rank(lint_mark(violation)))
+        broken.sort(key=lambda violation: violation.rule.severity not in (Severity.CRITICAL, Severity.HIGH))
         age = ages.get(group.key)
         is_foreign = user not in users_of(group.key, reports or {}, user)
-        row = KeyRow(group, sync.mark, sync.brief, sync, broken, half_reports, age, is_foreign)
+        accepted = waived_by_name.get(key_name(group.key), ())
+        row = KeyRow(group, sync.mark, sync.brief, sync, broken, half_reports, age, is_foreign, accepted)
         if broken and not sync.differs:
-            return row._replace(mark=lint_mark(broken[0]), status=_lint_words(broken[0]))
+            return row._replace(mark=Mark.ATTENTION, status=_lint_words(broken[0]))
         return row
 
     rows = sorted(map(row_of, group_pairs(keys)), key=_order)
@@ -410,21 +414,18 @@ def _distinct(key: Key) -> Hashable:
     return key.identity, key.material, key.owner
 
 
-def _violations(
+def _lint(
     connection: Connection,
     cluster: Cluster | None,
     all_keys: AllKeys,
     births: KeyOrigins | Doubt,
     reports: Reports | None,
-) -> Mapping[Hashable, Sequence[Violation]]:
+) -> LintResult:
     records = KeyRecords(now=connection.clock.now(), births=births, user=all_keys.inventory.user.lower())
     if reports:
         records = replace(records, reports=reports)
-    by_key = defaultdict(list)
     result = judge(all_keys.inventory.keys, LintOptions(), records)
-    for violation in connection.use(KeyLinter).waive(result, all_keys, cluster).findings:
-        by_key[_distinct(violation.key)].append(violation)
-    return dict(by_key)
+    return connection.use(KeyLinter).waive(result, all_keys, cluster)
 
 
 def _elsewhere(listing: AllKeys, check: SyncCheck) -> Iterator[Key]:

@@ -34,7 +34,7 @@ HostChecks = Mapping[str, Outcome[tuple[ClientFinding, ...]]]
 class _Sources(NamedTuple):
     """What a status was judged from."""
 
-    values: tuple[Cluster, Outcome[Hold | None]]
+    values: tuple[Cluster, Outcome[Hold | None], frozenset[str]]
     results: tuple[object, ...]
     """Large values that are only ever replaced as a whole, so they are compared by identity."""
 
@@ -86,14 +86,15 @@ class KnownFacts:
         self._hosts.clear()
         self._read = {}
 
-    def judge(self, fleet: FleetState, context: Context, now: datetime) -> FleetState:
-        """Return the fleet with the status of each cluster."""
+    def judge(self, fleet: FleetState, context: Context, now: datetime, running_ids: frozenset[str]) -> FleetState:
+        """Return the fleet with the status of each cluster. `running_ids` are operations that are not interrupted."""
         for cluster in fleet.clusters or ():
             facts = self._read.get(cluster.cluster_id)
             if facts and _serves(cluster) and not _serves(facts.cluster):  # it had no backups or metrics then
                 del self._read[cluster.cluster_id]
         self._judged = {
-            cluster.cluster_id: self._status(cluster, fleet, context, now) for cluster in fleet.clusters or ()
+            cluster.cluster_id: self._status(cluster, fleet, context, now, running_ids)
+            for cluster in fleet.clusters or ()
         }
         statuses = {cluster_id: status for cluster_id, (_, status) in self._judged.items()}
         checks = dict(fleet.checks)
@@ -119,7 +120,7 @@ class KnownFacts:
         return during_repairs(problems, now, plans, is_checking=cluster_id in fleet.step_checks)
 
     def _status(
-        self, cluster: Cluster, fleet: FleetState, context: Context, now: datetime
+        self, cluster: Cluster, fleet: FleetState, context: Context, now: datetime, running_ids: frozenset[str]
     ) -> tuple[_Sources, ClusterStatus]:
         check = fleet.check(cluster)
         status_facts = self._read.get(cluster.cluster_id)
@@ -127,7 +128,8 @@ class KnownFacts:
         hold = _hold(cluster, fleet)
         hosts = self._hosts.get(cluster.cluster_id)
         sources = _Sources(
-            (cluster, hold), (status_facts, newer, hosts, check.coverage, check.judgement, check.error, check.at)
+            (cluster, hold, running_ids),
+            (status_facts, newer, hosts, check.coverage, check.judgement, check.error, check.at),
         )
         previous = self._judged.get(cluster.cluster_id)
         if previous and previous[0].are(sources):
@@ -137,6 +139,9 @@ class KnownFacts:
         facts = replace(facts, client_checks=hosts or None)
         if newer:
             facts = replace(facts, **newer)
+        if isinstance(facts.open_operations, Ok):  # one may have been resumed since they were read
+            idle_ids = [name for name in facts.open_operations.value if name not in running_ids]
+            facts = replace(facts, open_operations=Ok(idle_ids))
         return sources, cluster_status(_with_own_check(facts, check))
 
 

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.command import UiCommand
 
+    from hsmctl.app.form_fields import Field
     from hsmctl.app.plan_secrets import Question
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.base.command import Command
     from hsmctl.base.settings import Context
     from hsmctl.change.rules.plan import Plan
 
@@ -41,3 +43,7 @@ class PlanOffer:
     """The context that its suggested commands name."""
     verb: str = ""
     """The command that has made it."""
+    options: Sequence[Field] = ()
+    """The fields for all options of that command."""
+    settings: Sequence[Command] = ()
+    """The `config set` commands in its advice that a form can do."""

@@ -7,16 +7,32 @@ from dataclasses import replace
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.plan_rows import PlanRow, plan_rows
 
+_MOST_UNFOLDED = 10
+"""Up to this many rows of a `cluster up` are listed one by one."""
+
+
+def has_phases(plan: Plan) -> bool:
+    """Return whether the plan is a `cluster up` with so many rows that they are grouped."""
+    return plan.noun == "cluster up" and len(plan_rows(plan.steps)) > _MOST_UNFOLDED
+
 
 def numbered_rows(plan: Plan) -> list[PlanRow]:
-    """Return the rows of a plan. Those of a new cluster share the numbers of the ten steps that its own view lists."""
-    rows = plan_rows(plan.steps)
-    if plan.noun != "cluster up":
-        return rows
+    """Return the rows of a plan, numbered without gaps. The rows of a phase share its number."""
+    if not has_phases(plan):
+        return plan_rows(plan.steps)
+    return [row for rows in rows_by_phase(plan).values() for row in rows]
+
+
+def rows_by_phase(plan: Plan) -> dict[str, list[PlanRow]]:
+    """Return the rows of a `cluster up` by the titles that the view of a new cluster gives its steps."""
     from hsmctl.screens.state.cluster_progress import stage_by_step  # the first frame does not need it
 
     stages = stage_by_step(plan)
-    return [replace(row, number=stages[row.step_numbers[0]]) for row in rows]
+    phases: dict[str, list[PlanRow]] = {}
+    for row in plan_rows(plan.steps):
+        rows = phases.setdefault(stages[row.step_numbers[0]].title, [])
+        rows.append(replace(row, number=rows[0].number if rows else len(phases)))
+    return phases
 
 
 def step_count(plan: Plan, done: int) -> tuple[int, int]:

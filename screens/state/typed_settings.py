@@ -101,7 +101,7 @@ class TypedSettings:
         Raises:
             HsmctlError: a value is invalid, the command fails, or the file cannot be written.
         """
-        saved = self._saved or self._connection.settings
+        saved = self._without_typed()
         context = self._with_table(self._with_host(saved.context, values), values)
         if context != self._connection.context:
             self._saved = saved
@@ -145,8 +145,16 @@ class TypedSettings:
     def drop(self) -> None:
         """Go on without what was not saved."""
         if self._saved:
-            self._connection.use_settings(self._saved)
+            self._connection.use_settings(self._without_typed())
             self._saved = None
+
+    def _without_typed(self) -> Settings:
+        """Return the settings without the hosts and tables that are tried out. Others may have been saved meanwhile."""
+        settings = self._connection.settings
+        if self._saved is None:
+            return settings
+        saved = self._saved.context
+        return replace(settings, context=replace(settings.context, clients=saved.clients, cluster=saved.cluster))
 
     def _with_host(self, context: Context, values: FieldValues) -> Context:
         self._host = {}

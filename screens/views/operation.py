@@ -165,6 +165,14 @@ def _command_entry(result: CommandResult) -> OperationEntry:
     return OperationEntry(operation_id=f"{result.began.isoformat()} {result.title}", plan=plan, run=run, result=result)
 
 
+def _unless_outdated(operation: Operation | None, run: RunningChange) -> Operation | None:
+    """Drop a reading of the journal that is older than the successful end of the run: it would seem interrupted."""
+    has_succeeded = not run.running and run.error is None
+    if operation and has_succeeded and operation.state is OperationState.OPEN:
+        return None
+    return operation
+
+
 def _output_lines(result: CommandResult) -> list[Spans]:
     return [((line, TextRole.PLAIN),) for line in result.lines]
 
@@ -484,7 +492,7 @@ class OperationScreen(BaseScreen):
                 operation_id=name,
                 plan=run.plan,
                 run=run,
-                journaled=journaled.pop(run.operation_id, None),
+                journaled=_unless_outdated(journaled.pop(run.operation_id, None), run),
             )
             for name, run in runs.items()
         ]

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import ClassVar
 
 from hsmctl.screens.state.command import Offer, UiCommand, keycaps
-from hsmctl.screens.state.command_list import COMMON
 from hsmctl.screens.state.menu_search import begins_an_entry, matching
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content
+from hsmctl.screens.widgets.grouped_table import GroupedTable
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import ReadingWindow
 from textual import on
@@ -22,21 +22,8 @@ from textual.widgets import Static
 
 from hsmctl.base.text_format import printable
 
-_LEFT_OUT = ("actions", "line", "detail_down", "detail_up", "filter", "more")
-_OF_THE_ROW = ("open", "fix", "describe", "copy", "shell")
 _MOVES = {"j": 1, "k": -1, "g": -1_000, "G": 1_000}
 _NO_MATCH = ((("Nothing matches; backspace shortens the filter.", TextRole.MUTED),),)
-
-
-def menu_of(offers: Sequence[Offer]) -> list[Offer]:
-    """Order the actions: the screen's own, those on the row, the screens, then the rest."""
-    listed = [offer for offer in offers if offer.command.name not in _LEFT_OUT]
-    return sorted(listed, key=_menu_order)
-
-
-def _menu_order(offer: Offer) -> tuple[bool, bool, bool]:
-    command = offer.command
-    return command in COMMON, command.name not in _OF_THE_ROW, not command.noun
 
 
 def _name(offer: Offer) -> Spans:
@@ -80,13 +67,16 @@ class ActionsWindow(ReadingWindow):
         Binding("end", "move(1_000)", "last row", show=False),
     ]
 
-    def __init__(self, title: str, offers: Sequence[Offer], run: Callable[[UiCommand], object]) -> None:
-        """`run` is called with the chosen command when the menu is closed."""
+    def __init__(self, title: str, groups: Mapping[str, Sequence[Offer]], run: Callable[[UiCommand], object]) -> None:
+        """`groups` are the entries by heading. `run` is called with the chosen command when the menu is closed."""
         super().__init__()
         self._heading = title
-        self._offers = offers
+        self._groups = groups
+        self._offers = [offer for offers in groups.values() for offer in offers]
         self._run = run
-        self._menu: Table[Offer] = Table(_COLUMNS, lambda offer: offer.command.name, id="actions", empty=_NO_MATCH)
+        self._menu: GroupedTable[Offer] = GroupedTable(
+            _COLUMNS, lambda offer: offer.command.name, id="actions", empty=_NO_MATCH
+        )
         self._menu.can_focus = False
         self._filter_line = Static()
         self._typed: str | None = None
@@ -156,7 +146,7 @@ class ActionsWindow(ReadingWindow):
             line = (" / ", TextRole.KEY), (typed, TextRole.STRONG), ("_", TextRole.ACCENT)
         self._filter_line.update(content([line]))
         offers = matching(self._offers, typed or "")
-        self._menu.show(offers)
+        self._menu.show_groups({"": offers} if typed else self._groups)
         if offers:
             self._menu.select(offers[0].command.name)
 

@@ -1,9 +1,10 @@
 """The window that shows a plan and asks for confirmation.
 
 Failed checks come first, then the steps and their effects. The cost, what cannot be undone and what must be compared
-are always in sight. Where something must be typed, the first such field has the focus, else Cancel. A plan that cannot
-be undone needs the last characters of an id. A check that failed can be waived with a reason, which is saved in the
-journal, or must be fixed first. What was typed stays when a password is refused and when the plan changes.
+are always in sight. Where something must be typed, the first such field has the focus. Enter applies every plan, or
+says why not. A plan that cannot be undone needs the last characters of an id. A check that failed can be waived with a
+reason, which is saved in the journal, or must be fixed first. What was typed stays when a password is refused and when
+the plan changes.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.plan_wording import CLIENTS_BOX, PlanWording, waiver_words
-from hsmctl.screens.state.step_counter import numbered_rows
+from hsmctl.screens.state.step_counter import has_phases, numbered_rows, rows_by_phase
 from hsmctl.screens.widgets import plan_text
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
@@ -45,6 +46,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import counted
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
+from hsmctl.change.rules.plan_checks import fold_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
 
 if TYPE_CHECKING:
@@ -52,6 +54,7 @@ if TYPE_CHECKING:
 
     from hsmctl.app.form_fields import Field
     from hsmctl.app.plan_secrets import Question, Refusal
+    from hsmctl.base.command import Command
 
 
 def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> str:
@@ -98,6 +101,8 @@ class PlanActions:
     """Runs a fix to its end, and reports its progress."""
     check_again: Callable[[], Awaitable[PlanOffer]] | None = None
     """Makes the plan anew; None for a plan that is resumed."""
+    ask_settings: Callable[[Sequence[Command]], Awaitable[bool]] | None = None
+    """Asks for the values of these `config set` commands, and returns whether any were saved."""
 
 
 class FailedCheck(Detail):
@@ -134,6 +139,8 @@ class ConfirmWindow(Window[Plan | None]):
         Binding("pageup", "page(-1)", "scroll up", show=False),
         Binding("f,ctrl+f", "fix", "run the fix of a failed check", show=False, priority=True),
         Binding("r,ctrl+r", "check_again", "check again", show=False),
+        Binding("ctrl+s", "settings", "make the advised settings", show=False),
+        Binding("enter", "apply", "apply, or say why not", show=False),
     ]
 
     def __init__(
@@ -176,8 +183,15 @@ class ConfirmWindow(Window[Plan | None]):
         if self._offer.without_clients and not self._updates_clients:
             plan = self._offer.without_clients
         self._plan = plan
+        offer = self._offer
         self._wording = PlanWording(
-            plan.cluster_id or "", self._offer.cluster_name, self._offer.context, self._form_fields, self._offer.verb
+            cluster_id=plan.cluster_id or "",
+            cluster_name=offer.cluster_name,
+            context=offer.context,
+            form_fields=self._form_fields,
+            verb=offer.verb,
+            options=offer.options,
+            settings=offer.settings,
         )
         self._deleted_name = deleted_name(plan, self._done, self._target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()
@@ -205,6 +219,7 @@ class ConfirmWindow(Window[Plan | None]):
         if self._where:
             title = f"{title} ({self._where})"
         self._frame = Frame(title, (), frame_class)
+        self._frame.set_class(has_phases(plan), "-phased")
         self._failed = [FailedCheck(self._offer.fixes.get(check.fix)) for check in _failed_checks(plan)]
         for index, part in enumerate(self._failed):
             part.draw(lambda room, index=index: self._failed_lines(index, room.width))  # type: ignore[misc]
@@ -235,13 +250,18 @@ class ConfirmWindow(Window[Plan | None]):
         with self._frame:
             if self._plan.unmet:
                 yield VerticalGroup(*self._failed, classes="apart")
-            yield from self._steps(plan, summed_up=len(final_steps) > _PINNED)
+            if has_phases(plan):
+                yield from self._phases(plan)
+            else:
+                yield from self._steps(plan, summed_up=len(final_steps) > _PINNED)
             if self._failed and not self._plan.unmet:  # they came with their waivers
                 yield VerticalGroup(*self._failed, classes="effects")
             yield from self._effects(plan)
             yield VerticalGroup(*self._folds(plan), classes="folds")
             with VerticalGroup(classes="foot"):
-                if len(final_steps) > _PINNED:
+                if has_phases(plan):
+                    yield _part(partial(plan_text.final_phase_lines, final_steps), "-bad")
+                elif len(final_steps) > _PINNED:
                     steps = [row.step for row in final_steps]
                     yield _part(partial(plan_text.final_summary_lines, steps), "-bad")
                 else:
@@ -250,14 +270,21 @@ class ConfirmWindow(Window[Plan | None]):
                 yield _part(partial(plan_text.first_warning_lines, plan), "if-long")
                 yield from self._foot()
 
+    def _phases(self, plan: Plan) -> Iterator[Widget]:
+        def lines(width: int) -> list[Spans]:
+            columns = 2 if self.app.size.height < SHORT[-1][0] else 1
+            return [plan_text.heading("What happens"), *plan_text.phase_lines(phases, self._done, columns, width)]
+
+        phases = rows_by_phase(plan)
+        rows = numbered_rows(plan)
+        yield _part(lines)
+        steps = _part(partial(plan_text.step_lines, rows, plan_text.number_labels(rows), done=self._done))
+        yield _fold("Every step", steps)
+
     def _steps(self, plan: Plan, *, summed_up: bool) -> Iterator[Widget]:
         done = self._done
         rows = numbered_rows(plan)
-        heading = plan_text.heading("What happens")
-        numbers = {row.number for row in rows}
-        if rows and len(numbers) < max(numbers):
-            heading = (*heading, (f"  only {len(numbers)} of a new cluster's steps are needed now", TextRole.MUTED))
-        yield _part(lambda _: [heading])
+        yield _part(lambda _: [plan_text.heading("What happens")])
         labels = plan_text.number_labels(rows)
         for is_final, group in groupby(rows, lambda row: plan_text.is_final(row, done)):
             lines = partial(plan_text.step_lines, list(group), labels, done=done)
@@ -277,14 +304,14 @@ class ConfirmWindow(Window[Plan | None]):
             yield VerticalGroup(_part(effects), _part(cost, "if-short"), first_warning, warnings, classes="effects")
 
     def _folds(self, plan: Plan) -> Iterator[Widget]:
-        holding = [self._wording.check(check) for check in plan_text.checks_of(plan) if check.holds]
-        passed = [check for check in holding if not (check.fingerprint or check.is_partial)]
-        incomplete = [check for check in holding if check.is_partial]
+        checks = fold_checks(plan)
+        passed = [self._wording.check(check) for check in checks.passed]
+        incomplete = [self._wording.check(check) for check in checks.partial]
         if passed:
-            total = len(passed) + len(incomplete) + len(self._failed)
-            yield _fold(
-                f"✓ {len(passed)} of {counted(total, 'check')} passed", _part(partial(plan_text.check_lines, passed))
-            )
+            noun = "other safety check" if self._failed else "safety check"
+            yield _fold(f"✓ {counted(len(passed), noun)} passed", _part(partial(plan_text.check_lines, passed)))
+        if checks.limits:
+            yield _part(partial(plan_text.limit_lines, [self._wording.named(limit) for limit in checks.limits]))
         if incomplete:
             title = f"{Mark.UNREADABLE.glyph} {counted(len(incomplete), 'check')} made only in part"
             yield _fold(title, _part(partial(plan_text.check_lines, incomplete)))
@@ -358,17 +385,17 @@ class ConfirmWindow(Window[Plan | None]):
         return letter
 
     def on_mount(self) -> None:
-        """Put the cursor where something must be typed, else on Cancel."""
+        """Put the cursor where something must be typed, if there is such a field."""
         self._begin()
         self._shown_at = monotonic()
 
     def _begin(self, focus: str = "") -> None:
         """Start with a plan that was just composed."""
         self._update_verdict()
-        candidates: list[Widget] = [*self._missing(), self.query_one("#cancel")]
         if focus:
-            candidates = [self.query_one(focus)]
-        self.set_focus(candidates[0], scroll_visible=False)
+            self.set_focus(self.query_one(focus), scroll_visible=False)
+        else:
+            self.set_focus(next(iter(self._missing()), None), scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
         for name in ("scroll_y", "virtual_size"):
             self.watch(self._frame, name, self._check_sight_soon, init=False)
@@ -387,6 +414,18 @@ class ConfirmWindow(Window[Plan | None]):
         self._frame.remove_class("-long", "-pinned")
         self.call_after_refresh(self._fit)
 
+    def focus_next(self, selector: str | type[Widget] = "*") -> Widget | None:
+        """Move the cursor on; its first move begins at the buttons."""
+        if self.focused is None:
+            self.set_focus(self.query_one("#cancel"), scroll_visible=False)
+        return super().focus_next(selector)
+
+    def focus_previous(self, selector: str | type[Widget] = "*") -> Widget | None:
+        """Move the cursor back; its first move begins at the buttons."""
+        if self.focused is None:
+            self.set_focus(self.query_one("#cancel"), scroll_visible=False)
+        return super().focus_previous(selector)
+
     def on_descendant_focus(self) -> None:
         """Show the keys that work where the cursor is."""
         for part in self._failed:
@@ -396,7 +435,7 @@ class ConfirmWindow(Window[Plan | None]):
     def on_key(self, event: Key) -> None:
         """Apply the plan with ^j."""
         if event.key == "ctrl+j":
-            self._submit()
+            self.action_apply()
 
     def action_page(self, by: int) -> None:
         """Scroll the plan."""
@@ -429,7 +468,7 @@ class ConfirmWindow(Window[Plan | None]):
     def _name_keys(self) -> None:
         keys = []
         if self._can_apply:
-            keys.append(f"^j {str(self._apply.label).lower()}")
+            keys.append(f"enter/^j {str(self._apply.label).lower()}")
         if self._failed and self._actions and self._actions.check_again:
             keys.append(f"{self._key('r')} check again")
         if self._frame.show_vertical_scrollbar:
@@ -472,23 +511,27 @@ class ConfirmWindow(Window[Plan | None]):
 
     @on(Input.Submitted)
     def _submit_field(self, event: Input.Submitted) -> None:
-        """Apply the plan if the last field was the confirmation or a password; else go on to what is missing."""
-        if event.input in self._reasons.values():
-            self.set_focus(next(iter(self._missing()), self._apply), scroll_visible=False)
+        """Apply the plan; after a reason, first go on to what is missing."""
+        missing = self._missing()
+        if missing and event.input in self._reasons.values():
+            self.set_focus(missing[0], scroll_visible=False)
         else:
-            self._submit()
+            self.action_apply()
 
     @on(Button.Pressed, "#apply")
-    def _submit(self) -> None:
-        """Apply the plan, or go to what is missing."""
-        if self._busy or not self._can_apply or not self.is_active:
+    def action_apply(self) -> None:
+        """Apply the plan, go to what is missing, or say that it cannot be applied."""
+        if self._busy or not self.is_active:
+            return
+        if not self._can_apply:
+            self._say(Mark.ATTENTION, "Not applied; esc closes the plan")
             return
         keys = cast("BaseApp[None]", self.app).key_queue
         if missing := self._missing():
             self._go_to(missing[0])
         elif keys.pressed_at < self._shown_at + keys.reaction_seconds:
             self._shown_at = max(self._shown_at, keys.pressed_at)  # so that a key that is held down stays too early
-            self._say(Mark.ATTENTION, "Not applied: the plan had only just appeared. Read it, then press ^j")
+            self._say(Mark.ATTENTION, "Not applied: the plan had only just appeared. Read it, then press enter")
         elif question := self._passwords.mistyped:
             self._passwords.clear(question)
             self._say(Mark.BAD, f"The two entries of the {question.prompt} differ")
@@ -528,6 +571,15 @@ class ConfirmWindow(Window[Plan | None]):
         """Make the plan anew."""
         if self._actions:
             self._work(partial(self._fix_and_check, self._actions, None))
+
+    def action_settings(self) -> None:
+        """Ask for the settings that the plan advises, and check it again."""
+        if self._actions and self._offer.settings:
+            self._work(partial(self._set_and_check, self._actions))
+
+    async def _set_and_check(self, actions: PlanActions) -> None:
+        if actions.ask_settings and await actions.ask_settings(self._offer.settings):
+            await self._fix_and_check(actions, None)
 
     async def _fix_and_check(self, actions: PlanActions, fix: PlanFix | None) -> None:
         if fix:

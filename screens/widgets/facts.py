@@ -82,32 +82,32 @@ def marked(parts: Iterable[tuple[Mark, str]]) -> Spans:
 def cluster_facts(cluster: Cluster) -> Iterable[Fact]:
     """Return AWS's description of a cluster."""
     yield "ID", cluster.cluster_id
-    yield "state", f"{cluster.state.upper()} {cluster.message}".strip()
-    yield "type", f"{cluster.hsm_type} {cluster.mode}".strip()
+    yield "State", f"{cluster.state.upper()} {cluster.message}".strip()
+    yield "Type", f"{cluster.hsm_type} {cluster.mode}".strip()
     yield "HSMs", f"{len(cluster.active_hsms)} active of {len(cluster.hsms)}"
-    yield "region", cluster.region
-    yield "network", f"{cluster.vpc_id} {cluster.network_type}".strip()
-    yield "security group", cluster.security_group
-    yield "subnets", ", ".join(f"{zone} {subnet}" for zone, subnet in sorted(cluster.subnets.items()))
-    yield "created", instant(cluster.created)
+    yield "Region", cluster.region
+    yield "Network", f"{cluster.vpc_id} {cluster.network_type}".strip()
+    yield "Security group", cluster.security_group
+    yield "Subnets", ", ".join(f"{zone} {subnet}" for zone, subnet in sorted(cluster.subnets.items()))
+    yield "Created", instant(cluster.created)
     if cluster.backup_retention_days:
-        yield "backup retention", f"{cluster.backup_retention_days} days"
+        yield "Backup retention", f"{cluster.backup_retention_days} days"
     else:
-        yield "backup retention", ""
-    yield "created from", cluster.source_backup_id or ""
-    yield "certificates", _certificates(cluster.certificates)
-    yield "tags", ", ".join(f"{name}={value}" for name, value in sorted(cluster.tags.items()))
+        yield "Backup retention", ""
+    yield "Created from", cluster.source_backup_id or ""
+    yield "Certificates", _certificates(cluster.certificates)
+    yield "Tags", ", ".join(f"{name}={value}" for name, value in sorted(cluster.tags.items()))
 
 
 def hsm_facts(hsm: Hsm) -> Iterable[Fact]:
     """Return AWS's description of an HSM."""
     yield "ID", hsm.hsm_id
-    yield "state", f"{hsm.state.upper()} {hsm.message}".strip()
-    yield "type", hsm.hsm_type
-    yield "zone", hsm.zone
-    yield "subnet", hsm.subnet_id
-    yield "interface", hsm.eni_id
-    yield "address", hsm.address or ""
+    yield "State", f"{hsm.state.upper()} {hsm.message}".strip()
+    yield "Type", hsm.hsm_type
+    yield "Zone", hsm.zone
+    yield "Subnet", hsm.subnet_id
+    yield "Interface", hsm.eni_id
+    yield "Address", hsm.address or ""
     yield "IPv6", hsm.address6 or ""
 
 

@@ -66,7 +66,7 @@ class FieldList(VerticalGroup):
         self._labels = {field.name: Static(_label(field), classes="label") for field in fields}
         self._notes = {field.name: Static(classes="note") for field in fields}
         self._rows = {field.name: self._row(field) for field in fields}
-        texts = self._texts
+        texts = self.texts
         self._rare = [field.name for field in fields if field.rare and texts[field.name] in ("", field.preset)]
         self._fold = Collapsible(*(self._rows[name] for name in self._rare), collapsed_symbol="►", expanded_symbol="▼")
         self._first_texts = texts
@@ -92,7 +92,7 @@ class FieldList(VerticalGroup):
     @property
     def edited(self) -> bool:
         """Whether any value differs from the first."""
-        return self._texts != self._first_texts
+        return self.texts != self._first_texts
 
     @property
     def help(self) -> str:
@@ -134,7 +134,7 @@ class FieldList(VerticalGroup):
 
     def focus_missing(self) -> bool:
         """Put the cursor into the first field that needs a value; returns whether there is one."""
-        texts = self._texts
+        texts = self.texts
         missing = [field for field in self.form.shown if field.required and not texts[field.name]]
         if missing:
             self.screen.set_focus(self.controls[missing[0].name])
@@ -265,7 +265,8 @@ class FieldList(VerticalGroup):
         return HorizontalGroup(self._labels[field.name], inputs, classes="field")
 
     @property
-    def _texts(self) -> dict[str, str]:
+    def texts(self) -> dict[str, str]:
+        """What each input holds, by the name of its field."""
         return {name: _text(control) for name, control in self.controls.items()}
 
     @property

@@ -87,6 +87,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         self._note = note
         self._pending_answer: Future[FormAnswer] | None = None
         self._warned_of_discarding = False
+        self._refused_texts: Mapping[str, str] | None = None
+        """What the fields held when the error that is shown occurred."""
         self._at_once = at_once
         self._fields = FieldList(layout or (lambda _: form), filled, typed or {})
         self._frame = Frame(" · ".join(filter(None, (self._fields.form.title, where))), ())
@@ -140,7 +142,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
         self._draw()
         self.watch(self.query_one(".foot"), "virtual_size", self._follow_cursor, init=False)
         if self._refused:
-            self._show_message(Mark.BAD, error_in_form(self._refused, self._fields.form))
+            self._show_error(self._refused)
         if self._at_once:
             self.action_send()
 
@@ -182,7 +184,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
             self.dismiss(self._pending_answer)
         except HsmctlError as error:
             cast("BaseApp[None]", self.app).key_queue.drop()
-            self._show_message(Mark.BAD, error_in_form(error, self._fields.form))
+            self._show_error(error)
             self._fields.focus_missing()
         finally:
             self._pending_answer = None
@@ -192,6 +194,9 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
     def _redraw_after_change(self, event: FieldList.Changed) -> None:
         if event.edited and self._warned_of_discarding:
             self._warned_of_discarding = False
+            self._message.display = False
+        if self._refused_texts not in (None, self._fields.texts):
+            self._refused_texts = None
             self._message.display = False
         self._draw()
         self._follow_cursor()
@@ -220,7 +225,12 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | None]):
     def _send_form(self) -> None:
         self.action_send()
 
+    def _show_error(self, error: HsmctlError) -> None:
+        self._show_message(Mark.BAD, error_in_form(error, self._fields.form))
+        self._refused_texts = self._fields.texts
+
     def _show_message(self, mark: Mark, text: str) -> None:
+        self._refused_texts = None
         self._message.display = True
         self._message.update(content([(sign(mark), (f" {text}", TextRole.PLAIN))]))
 

@@ -17,6 +17,15 @@ class Area(Widget):
     BLANK = True
 
 
+class LastRow(Area):
+    """Panels that get the room that is left."""
+
+    def on_resize(self) -> None:
+        """Show no frames without room for a line: they would read as "there is nothing"."""
+        for panel in self.children:
+            panel.visible = self.size.height > 2
+
+
 class Split(Area):
     """A list and its details. They stand side by side from 160 columns on, with the class `-beside` from 100.
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from itertools import groupby
+from math import ceil
 from textwrap import wrap
 
 from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.plan_wording import without_price_advice
 from hsmctl.screens.state.step_counter import numbered_rows
 from hsmctl.screens.widgets.column import apart, wrap_spans
+from hsmctl.screens.widgets.detail import in_columns
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 
 from hsmctl.access.actions import AccessAction
@@ -83,6 +86,41 @@ def step_lines(
             yield from wrap_spans(spans, width)
 
 
+def phase_lines(
+    phases: Mapping[str, Sequence[PlanRow]], done: Collection[int], columns: int, width: int
+) -> list[Spans]:
+    """Show a line for each phase with its usual time, in so many columns."""
+    column_width = width // columns
+    lines = []
+    for title, rows in phases.items():
+        name: Spans = (f"{rows[0].number:>2} ", TextRole.HEADING), (title, TextRole.PLAIN)
+        usual = sum((row.step.usual for row in rows if row.step.usual), timedelta())
+        note = f"about {lasting(usual)}" if usual else ""
+        if all(row.step_numbers[-1] in done for row in rows):
+            note = "✓ done"
+        elif any(is_final(row, done) for row in rows):
+            name = ((f"{rows[0].number:>2} {title} {Mark.ATTENTION.glyph}", TextRole.BAD),)
+        lines.append(apart(name, ((f"{note}  ", TextRole.MUTED),), column_width))
+    height = ceil(len(lines) / columns)
+    return in_columns([lines[start : start + height] for start in range(0, len(lines), height)], column_width)
+
+
+def final_phase_lines(rows: Iterable[PlanRow], width: int) -> Iterable[Spans]:
+    """Name the phases of these rows as those that cannot be undone."""
+    numbers = list(dict.fromkeys(str(row.number) for row in rows))
+    if not numbers:
+        return ()
+    noun = "Steps" if len(numbers) > 1 else "Step"
+    text = f"{noun} {' and '.join(numbers)} cannot be undone"
+    return wrap_spans(((f"{Mark.ATTENTION.glyph} ", TextRole.BAD), (text, TextRole.BAD)), width)
+
+
+def limit_lines(limits: Iterable[str], width: int) -> Iterator[Spans]:
+    """Show what no run can check with these settings."""
+    for limit in limits:
+        yield from wrap_spans((sign(Mark.UNREADABLE), (f" {limit}", TextRole.MUTED)), width)
+
+
 def final_lines(rows: Iterable[PlanRow], width: int) -> Iterator[Spans]:
     """Remind of steps that cannot be undone, whose places in the list may be out of sight."""
     for row in rows:
@@ -124,14 +162,14 @@ def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None) -> Iter
 
 def cost_lines(plan: Plan, width: int) -> Iterable[Spans]:
     """Show what the plan means for the bill, also if the price is not known."""
-    return _fact("Cost", plan.cost or _unpriced_cost(plan), width, TextRole.STRONG)
+    return _fact("Cost", without_price_advice(plan.cost) or _unpriced_cost(plan), width, TextRole.STRONG)
 
 
 def _unpriced_cost(plan: Plan) -> str:
     changes = [_HSM_CHANGES[step.action] for step in plan.steps if step.action in _HSM_CHANGES]
     added = sum(changes)
     if added > 0:
-        return f"{counted(added, 'more HSM')}, billed by the hour (price_per_hour is not set)"
+        return f"{counted(added, 'more HSM')}, billed by the hour"
     if added < 0:
         return f"{counted(-added, 'HSM')} no longer billed"
     if changes and changes[0] > 0:

@@ -43,8 +43,6 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
         await stage.sees_line("▲ An HSM is degraded")
         await stage.sees("Waived: maintenance 4711")
         await stage.pilot.press("enter")
-        assert stage.app.focused is _apply(stage)
-        await stage.pilot.press("enter")
         await stage.settle()
     assert len(world.plane.held[CLUSTER].hsms) == 4
     [started] = [record for record in connection.journal.records() if record["kind"] == "operation-started"]

@@ -56,6 +56,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "fix": ("", "Nothing to fix"),
     "copy_fix": ("", "no command to copy here"),
     "hsm": (HSMS[1][-4:], f"› {HSMS[1]}"),
+    "zoom": ("", lambda stage: _screen(stage).maximized is not None),
     "back": ("", _shows("overview")),
     "filter": ("", "text  !text  column:value"),
     "line": ("", lambda stage: bool(_screen(stage).query("CommandLine"))),
@@ -119,6 +120,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     },
     "key": {
         "mark": ("", "1 marked"),
+        "accept": ("", "there is no advice on this key"),
         "use": ("", "Use db-kek-00"),
         "check": ("", _checked),
         "mark_all": ("", "5 marked"),

@@ -40,7 +40,7 @@ async def test_a_missing_key_and_its_hsm_are_named_on_top() -> None:
     async with opened(missing()) as stage:
         await stage.sees_line("× lab", f"{HSMS[1]} lacks key db-kek-003")
         assert "NOT IN SYNC" in stage.text.splitlines()[1]
-        await stage.sees_line(f"{HSMS[1]} 4 keys", "×")
+        await stage.sees(f"× {HSMS[1]}", "Key missing")
 
 
 async def test_nothing_is_called_good_before_the_status_is_read() -> None:

@@ -113,7 +113,7 @@ async def test_a_key_is_made_with_what_was_corrected() -> None:
         await stage.sees_line("×", "is already in use")
         await _fill(stage, label="brand-new")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("✓ Present on hsm-", "brand-new")
+        await stage.sees("✓ Created brand-new", "Present on")
         await stage.pilot.press("escape")
         await stage.sees("6 secret keys", "brand-new")
 
@@ -153,7 +153,7 @@ async def test_a_form_asks_again_when_the_time_for_changes_is_over() -> None:
         await stage.pilot.press("ctrl+j")
         await stage.sees("Allow changes for 10 min?")
         await stage.pilot.press("enter")
-        await stage.sees("✓ Present on hsm-")
+        await stage.sees("✓ Created", "Present on")
 
 
 async def test_what_is_missing_is_said_and_escape_does_nothing() -> None:
@@ -208,15 +208,16 @@ async def test_what_uses_a_key_needs_no_arming_and_says_what_the_command_says(tm
         await stage.sees("key mac", "AES-256 secret key")
         await _fill(stage, file=str(file), out=str(tmp_path / "mac.bin"))
         await stage.pilot.press("ctrl+j")
-        await stage.sees("✓ cmac by", "mac.bin")
+        await stage.sees("✓ Saved mac.bin", "CMAC")
         assert (tmp_path / "mac.bin").exists()
 
 
 async def test_what_speaks_against_a_key_stands_beside_it() -> None:
     async with opened(World([aes("leaky", extractable=True), aes("fine")]), size=(120, 40)) as stage:
         await stage.press("K")
-        await stage.sees_line("× leaky", "extractable")
-        await stage.sees("This key is extractable", "KY-01", "✓ fine")
+        await stage.sees_line("▲ leaky", "extractable")
+        await stage.sees("This key is extractable", "▲ ADVICE", "✓ fine")
+        assert "KY-" not in stage.text
 
 
 @asynccontextmanager

@@ -232,7 +232,7 @@ def test_an_activated_cluster_is_not_judged_by_the_backups_from_before() -> None
     before = Facts(cluster=replace(three_hsms(), state=ClusterState.UNINITIALIZED), at=NOW, backups=Ok(()))
     known = KnownFacts()
     known.take([cluster_status(before)], {})
-    fleet = known.judge(FleetState(account="", region="", clusters=(three_hsms(),)), aws_context(), NOW)
+    fleet = known.judge(FleetState(account="", region="", clusters=(three_hsms(),)), aws_context(), NOW, frozenset())
     assert fleet.problems[CLUSTER] == ()
     assert CLUSTER not in fleet.statuses
 

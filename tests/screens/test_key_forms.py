@@ -18,6 +18,7 @@ from support.token import token_fake
 from support.world import HSMS, World, aes, aws_context, three_hsms
 
 from hsmctl.app import forms
+from hsmctl.app.form_choices import choice_words
 from hsmctl.app.form_fields import command_line, settled
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
@@ -230,19 +231,26 @@ def test_wrap_requires_one_wrapping_key(way, label):
     ("verb", "entered", "flagged"),
     [
         ("generate", {}, {}),
-        ("generate", {"extractable": "yes"}, {"extractable": "KY-01"}),
-        ("generate", {"kind": "ec", "size": "secp256k1"}, {"size": "KY-05"}),
-        ("generate", {"attribute_settings": "wrap=true"}, {"attribute_settings": "KY-06"}),
-        ("generate", {"kind": "ec", "purpose": "ca"}, {"label": "KY-09"}),
+        ("generate", {"extractable": "yes"}, {"extractable": "is extractable"}),
+        ("generate", {"kind": "ec", "size": "secp256k1"}, {"size": "uses the curve"}),
+        ("generate", {"attribute_settings": "wrap=true"}, {"attribute_settings": "wrap"}),
+        ("generate", {"kind": "ec", "purpose": "ca"}, {"label": "without approvals"}),
         ("generate", {"kind": "ec", "purpose": "ca", "use_quorum": "2"}, {}),
-        ("import", {"file": "a.pem", "extractable": "yes"}, {"extractable": "KY-01"}),
-        ("set", {"attributes": "extractable=true"}, {"attributes": "KY-01"}),
+        ("import", {"file": "a.pem", "extractable": "yes"}, {"extractable": "is extractable"}),
+        ("set", {"attributes": "extractable=true"}, {"attributes": "is extractable"}),
     ],
 )
 def test_a_choice_that_lint_will_flag_says_so(verb, entered, flagged):
     form, _ = _filled_in(verb, cluster=three_hsms(), **entered)
     remarks = {field.name: field.remark[1] for field in form.shown if field.remark}
-    assert {name: text.split()[3].rstrip(":") for name, text in remarks.items() if "Lint" in text} == flagged
+    assert {name for name, text in remarks.items() if "Keys will warn" in text} == set(flagged)
+    assert all(words in remarks[name] for name, words in flagged.items())
+
+
+@pytest.mark.parametrize(("kind", "name"), [("aes", "MAC"), ("generic", "MAC"), ("rsa", "Signing")])
+def test_a_secret_key_is_not_offered_for_signing_code(kind, name):
+    form, _ = _filled_in("generate", kind=kind)
+    assert choice_words(form["purpose"], "sign")[0] == name
 
 
 @pytest.mark.parametrize("use", USES)

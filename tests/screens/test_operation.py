@@ -48,7 +48,7 @@ async def test_an_hsm_is_added_through_the_plan_that_was_shown(tmp_path: Path) -
         await stage.enter("add eu-central-1b")
         await stage.sees("Add 1 HSM to", "Create an HSM in eu-central-1b", "► IAM permissions")
         await stage.sees("called DeleteHsm 6 min ago")
-        assert stage.app.focused is stage.app.screen.query_one("#cancel")
+        assert stage.app.focused is None
         await stage.pilot.press("right", "enter")
         await stage.settle()
         assert len(world.plane.held[CLUSTER].hsms) == 4
@@ -69,7 +69,7 @@ async def test_what_was_typed_for_one_change_is_not_used_for_the_next(tmp_path: 
         for hsms in (4, 5):
             connection.asked(Prompt(PromptKind.NEW_PASSWORD, "ann"), None)
             await stage.enter("add")
-            await stage.until(lambda: stage.app.focused and stage.app.focused.id == "cancel", "the plan")
+            await stage.sees("What happens")
             await stage.press("right", "enter")
             await stage.until(partial(_has_ended_with, hsms, world, stage), "the end of the change")
             await stage.settle()
@@ -80,10 +80,10 @@ async def test_cancel_and_escape_change_nothing(tmp_path: Path) -> None:
     world = World()
     async with staged(world.hsmctl(folder=tmp_path)) as stage:
         await _armed_at_cluster(stage)
-        for key in ("enter", "escape"):
+        for keys in (("right", "left", "enter"), ("escape",)):
             await stage.enter("add")
             await stage.sees("Create an HSM")
-            await stage.press(key)
+            await stage.pilot.press(*keys)
             await stage.misses("Create an HSM")
         assert len(world.plane.held[CLUSTER].hsms) == 3
         assert stage.app.session.fleet.runs == ()

@@ -161,4 +161,4 @@ async def test_a_check_that_was_made_in_part_does_not_count_as_passed() -> None:
     )
     async with opened() as stage:
         await stage.app.push_screen(ConfirmWindow(_plan(CREATE, preconditions=checks)))
-        await stage.sees("✓ 1 of 2 checks passed", "? 1 check made only in part")
+        await stage.sees("✓ 1 safety check passed", "? 1 check made only in part")

@@ -70,16 +70,22 @@ async def test_a_plan_has_the_name_of_its_cluster_unless_two_have_it(tmp_path, o
         await stage.sees(f"Add 1 HSM to {shown}")
 
 
+def test_a_warning_names_the_field_of_an_option():
+    wording = replace(WORDING, options=[Field(name="tags", label="Tag", spellings=("--tag",))])
+    plan = Plan(title="", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=None, steps=())
+    assert wording.plan(replace(plan, warnings=("--tag KEY limits it",))).warnings == ('"Tag" limits it',)
+
+
 def test_advice_names_the_context():
     check = Precondition(what="", holds=False, fix=Command("sync check", cluster=CLUSTER))
     assert "--context prod" in replace(WORDING, context=Context(name="prod")).check(check).fix
 
 
-def test_a_setting_is_advised_only_if_the_form_has_no_field_for_it():
+def test_a_missing_host_leads_to_its_field_or_else_to_its_key():
     check = Precondition(what="", holds=False, fix=ADD_CLIENT)
     with_form = replace(WORDING, form_fields=[Field(name="host", label="Host", setting="clients.*.host")])
     assert with_form.check(check).fix == 'add a client host: press esc and fill in "Host"'
-    assert "config set" in WORDING.check(check).fix
+    assert WORDING.check(check).fix == "add a client host: press esc, then @ and +"
 
 
 @pytest.mark.parametrize(

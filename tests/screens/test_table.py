@@ -158,11 +158,15 @@ def test_text_is_cut_by_cells_not_by_characters() -> None:
     [
         ("key db-kek is missing", "Key db-kek is missing", ""),
         ("app1 cannot reach 3 HSMs: no route to 10.0.0.7", "app1 cannot reach 3 HSMs", "No route to 10.0.0.7."),
-        ("c is open to anyone who can reach it until then", "c is open to anyone who can reach it …", "until then."),
+        (
+            "c is open to anyone who can reach it until then",
+            "c: open",
+            "c is open to anyone who can reach it until then.",
+        ),
     ],
 )
 def test_a_long_problem_has_a_title_and_loses_no_word(says, title, rest):
-    assert split_title(says, 40) == (title, rest)
+    assert split_title(says, "c: open", 40) == (title, rest)
 
 
 def test_a_line_is_cut_only_at_its_end():

@@ -35,6 +35,7 @@ from hsmctl.base.settings.typed import typed_value, unknown_key
 from hsmctl.base.settings.values import PARSERS, nearest
 from hsmctl.base.text_file import decoded, encoding_of, read_bytes
 from hsmctl.base.text_format import shell_word
+from hsmctl.base.waiver import Waiver
 
 _HEAD = "# The contexts of hsmctl. `hsmctl help configuration` lists all settings.\n"
 _REPLACES: Mapping[tuple[str, str], tuple[str, ...]] = {
@@ -137,6 +138,15 @@ class ConfigFile:
                 if self._value((*path[:-1], replaced)) is not None:
                     self._remove((*path[:-1], replaced))
                     self.removed.append(dotted((*key.parts[:-1], replaced)))
+
+    def add_waiver(self, context: str, waiver: Waiver) -> None:
+        """Add a waiver beside those that its rule already has."""
+        self._check_exists(context)
+        path = ("context", context, "waivers")
+        if self._value(path) == []:
+            self._remove(path)
+        values = {"rule": waiver.rule, "about": waiver.about, "reason": waiver.reason, "until": waiver.until}
+        self._add_table((*path, len(self._member_names(context, "waivers"))), values)
 
     def unset(self, context: str, name: str) -> None:
         """Remove a setting, or a whole client, token or cluster; also a key that hsmctl does not know."""

@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import hsm_marks
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.widgets.column import merge_spans, share_room
+from hsmctl.screens.widgets.column import merge_spans, share_room, wrap_spans
 from hsmctl.screens.widgets.detail import in_columns
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.plot import gauge
@@ -126,8 +127,11 @@ class FleetPanels:
             bar: Iterable[tuple[str, TextRole]] = ()
             if row.part is not None:
                 bar = gauge(row.part, room.width - margin - width - 6, role(row.mark))
-            texts = (f" {name:<{margin}}", TextRole.STRONG), (row.says.ljust(width), TextRole.PLAIN)
-            lines.append(((" ", TextRole.PLAIN), sign(row.mark), *texts, *bar))
+            lead = (" ", TextRole.PLAIN), sign(row.mark), (f" {name:<{margin}}", TextRole.STRONG)
+            if row.part is None:
+                lines += wrap_spans((*lead, (capital(row.says), TextRole.PLAIN)), room.width - 1)
+            else:
+                lines.append((*lead, (capital(row.says).ljust(width), TextRole.PLAIN), *bar))
         return lines
 
     def _keys(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:

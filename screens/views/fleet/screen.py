@@ -46,6 +46,7 @@ from hsmctl.base.settings.tokens import is_cluster_token
 
 if TYPE_CHECKING:
     from hsmctl.screens.state.last_known import LastKnown
+    from hsmctl.screens.views.fleet.selected import SelectedCluster
 
     from hsmctl.aws.cluster import Cluster
     from hsmctl.status.rules.problem import Problem
@@ -64,9 +65,11 @@ class FleetScreen(OverallScreen):
         self._problems_panel = ProblemPanel(connection.clock.now, of_several=True, keys=self._problem_keys)
         self._on_problems = False
         self._figures = Detail()
+        self._selected: SelectedCluster | None = None
+        """Made with the first cluster, because the first frame does not need it."""
         super().__init__(sessions, self.clusters)
         self.list_panel.entitle("Clusters")
-        self._below = Split(Panel("All clusters", self._figures, id="figures"), self.detail_panel)
+        self._below = Split(Panel("All clusters", self._figures, id="figures"), self.detail_panel, id="facts")
         self._below.display = False
 
     @property
@@ -163,6 +166,28 @@ class FleetScreen(OverallScreen):
         self.list_panel.set_class(bool(fleet.clusters), "fitted")
         self._explain_problem()
         self.call_after_refresh(self._show_selected_detail)
+        self.call_after_refresh(self._show_selected_cluster)
+
+    def on_resize(self) -> None:
+        """Choose between tiles and lines."""
+        self._show_selected_cluster()
+
+    @on(Table.Moved, "#clusters, #attention")
+    def _show_selected_cluster(self) -> None:
+        cluster = self.cluster
+        self.set_class(cluster is not None, "-of-cluster")
+        if cluster is None or not self._below.is_attached:
+            if self._selected:
+                self._selected.hide()
+            return
+        if self._selected is None:
+            from hsmctl.screens.views.fleet.selected import SelectedCluster
+
+            self._selected = SelectedCluster()
+            self.query_one("#body").mount(*self._selected.rows, before=self._below)
+        size = self.app.size
+        room = Size(size.width, max(4, size.height // 6))
+        self._selected.show(cluster, self.fleet, self.session.connection.clock.now(), room)
 
     def _show_answers(self, fleet: FleetState) -> None:
         from hsmctl.screens.state.cluster_verdict import STOPPED
@@ -262,22 +287,18 @@ class FleetScreen(OverallScreen):
             self._on_problems = not self._on_problems
             self._explain_problem()
             self._show_selected_detail()
+            self._show_selected_cluster()
 
     def _detail(self, room: Size) -> Iterable[Spans]:
-        """Describe the HSMs and the facts of the selected cluster, or where the selected token is."""
+        """List the facts of the selected cluster, or where the selected token is."""
         if self.token:
             entry = self.token.entry
-            return fact_lines((("module", entry.module), ("label", entry.label), ("host", entry.host)), room.width)
+            return fact_lines((("Module", entry.module), ("Label", entry.label), ("Host", entry.host)), room.width)
         if self.cluster is None:
             return ()
-        from hsmctl.screens.widgets.check_verdict import hsm_tiles
         from hsmctl.screens.widgets.facts import cluster_facts
-        from hsmctl.screens.widgets.tiles import tile_lines
 
-        lines = list(tile_lines(hsm_tiles(self.cluster, self.fleet), room))
-        if lines:
-            lines.append(())
-        return [*lines, *fact_lines(cluster_facts(self.cluster), room.width)]
+        return fact_lines(cluster_facts(self.cluster), room.width)
 
 
 def _identity(row: Cluster | ShownToken) -> Hashable:

@@ -104,7 +104,7 @@ class InitializationScreen(BaseScreen):
         self._ended_before = [run for run in session.fleet.runs if not run.running]
         """The changes that had ended when this screen was last opened."""
         columns = (
-            TableColumn[Stage](heading=("STEP",), text=lambda stage: TEXTS[stage].title, width=18),
+            TableColumn[Stage](heading=("STEP",), text=lambda stage: stage.title, width=18),
             TableColumn[Stage](heading=("RESULT",), text=lambda stage: summary(stage, self._progress), width=30),
         )
         self.steps = StepList(columns, self._in_list)
@@ -201,7 +201,7 @@ class InitializationScreen(BaseScreen):
         if self._error:
             return error_details(self._error, self.runnable)
         stage = self.steps.current or Stage.PREPARE
-        return TEXTS[stage].title, [*self._in_full(stage, width), *self._transcript(width)]
+        return stage.title, [*self._in_full(stage, width), *self._transcript(width)]
 
     def form_values(self, form: Form) -> FieldValues | None:
         """Fill in the cluster, and 1 as the number of HSMs to create."""
@@ -409,7 +409,7 @@ class InitializationScreen(BaseScreen):
         return (
             Mark.ATTENTION,
             "unfinished",
-            f"{state}; next is step {progress.current}, {TEXTS[progress.current].title}",
+            f"{state}; next is step {progress.current}, {progress.current.title}",
         )
 
     def _sign(self, stage: Stage) -> Span:
@@ -428,7 +428,7 @@ class InitializationScreen(BaseScreen):
         stroke = " │" if stage < len(Stage) else "  "
         stroke_role = TextRole.GOOD if stage in progress.passed else TextRole.LINE
         line = stroke, stroke_role
-        title = SPACE, self._sign(stage), (f" {stage:>2} {TEXTS[stage].title}", role)
+        title = SPACE, self._sign(stage), (f" {stage:>2} {stage.title}", role)
         return title, (line, (f"    {summary(stage, progress)}", TextRole.MUTED)), (line,)
 
     def _in_full(self, stage: Stage, width: int) -> list[Spans]:
@@ -443,7 +443,7 @@ class InitializationScreen(BaseScreen):
     def _detail(self, room: Size) -> list[Spans]:
         stage = self.steps.current
         if stage:
-            self._step_panel.entitle(f"Step {stage}: {TEXTS[stage].title}")
+            self._step_panel.entitle(f"Step {stage}: {stage.title}")
             self._next_keys.show(self._next_key_lines(stage))
             lines = self._in_full(stage, room.width)
         else:

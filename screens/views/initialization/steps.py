@@ -33,7 +33,6 @@ _IN_BACKUP = (Stage.VERIFY, Stage.SIGN, Stage.INITIALIZE, Stage.ACTIVATE, Stage.
 class StepText(NamedTuple):
     """The words of one step."""
 
-    title: str
     brief: str
     does: str
     commands: tuple[str, ...] = ()
@@ -42,62 +41,53 @@ class StepText(NamedTuple):
 
 TEXTS: Mapping[Stage, StepText] = {
     Stage.PREPARE: StepText(
-        "Prepare",
         "network, CA and passwords",
         "One plan leads from nothing to a cluster that applications can use. It checks the subnets, your CA and the "
         "client host, and saves the new passwords, before anything is billed.",
     ),
     Stage.CLUSTER: StepText(
-        "Cluster", "HSM type and mode", "Create the cluster. Its mode and subnets cannot be changed later.", ("create",)
+        "HSM type and mode", "Create the cluster. Its mode and subnets cannot be changed later.", ("create",)
     ),
     Stage.FIRST_HSM: StepText(
-        "First HSM",
         "billing begins",
         "Create an HSM. It generates a certificate signing request (CSR). Do not replace this HSM until the cluster is "
         "initialized: a new one has another CSR.",
         ("first_hsm",),
     ),
     Stage.VERIFY: StepText(
-        "Verify hardware",
         "check both chains",
         "Save the CSR, and check the HSM's certificates against the root certificates that you got from AWS and from "
         "the manufacturer. Skipping this is recorded.",
         ("csr", "verify"),
     ),
     Stage.SIGN: StepText(
-        "Sign certificate",
         "with your CA",
         "Sign the CSR with a key file, a PKCS#11 key, a new CA or an offline CA. The CA's key is never stored.",
         ("sign",),
     ),
     Stage.CLIENT: StepText(
-        "Client host",
         "configure, install the CA",
         "Write the HSM's address and the CA's certificate to the client host, so that it can activate the cluster as "
         "soon as that is initialized.",
         ("configure", "install_ca"),
     ),
     Stage.INITIALIZE: StepText(
-        "Initialize",
         "upload the certificates",
         "Upload the signed certificate and your CA's certificate to AWS. Clients will trust the cluster through this "
         "CA. Neither can be changed later.",
         ("submit",),
     ),
     Stage.ACTIVATE: StepText(
-        "Activate",
         "set the admin's password",
         "Set the first admin's password and test a login. AWS cannot recover a lost password.",
         ("activate",),
     ),
     Stage.USERS: StepText(
-        "Crypto user",
         "for your applications",
         "Create the context's crypto user, and a second admin if one was asked for.",
         ("create_user",),
     ),
     Stage.MORE_HSMS: StepText(
-        "More AZs",
         "add HSMs, check the sync",
         "Add HSMs in other AZs, tell the client host their addresses, and check that all HSMs are in sync.",
         ("add",),

@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from textwrap import wrap
 
 from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.key_rows import KeyRow, lint_mark
+from hsmctl.screens.state.key_rows import KeyRow
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, finding_lines, muted_lines, section
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 
+from hsmctl.base.marks import Mark
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
 from hsmctl.key.rules.lint_rules import Violation
@@ -67,7 +68,14 @@ def key_lines(row: KeyRow, width: int, *, checked: str, no_report: str) -> list[
         if index > 0 or sync.differs:
             fix = ""  # the key runs only the first fix
         title = f"This key {violation.saw}"
-        lines += finding_lines(lint_mark(violation), title, says, width, fix=fix, note=violation.rule.rule_id)
+        lines += finding_lines(Mark.ATTENTION, title, says, width, fix=fix)
+    if row.violations:
+        lines += [((" ", TextRole.PLAIN), *keycap("w", "Accept with a reason")), ()]
+    if row.accepted:
+        lines.append(heading("Accepted"))
+        for waived in row.accepted:
+            lines += muted_lines(f"{capital(waived.says)}: {waived.waiver.terms}", width)
+        lines.append(())
     lines += section(_KINDS.get(row.kind, capital(row.kind)), _facts(row), width)
     if report:
         lines += section("Access", _access(report), width)

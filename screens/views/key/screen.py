@@ -81,6 +81,7 @@ USE = UiCommand(name="use", help="sign, encrypt or do anything else that this ke
 ROTATE = _form("rotate", "create a new key that replaces this one", key="T")
 DISABLE = _form("disable", "disable the marked keys, or this one", key="D")
 DELETE = _form("delete", "delete the marked keys, or this one", key="ctrl+d")
+ACCEPT = UiCommand(name="accept", help="accept the advice on this key, with a reason and an end date", key="w")
 MARK = UiCommand(name="mark", help="mark or unmark the selected key, and go to the next", key="space")
 MARK_ALL = UiCommand(name="mark_all", help="mark all keys shown, or unmark them", key="asterisk,m")
 EXPORT = _form("export", "save a public key or certificate, or wrap a secret key", changes=False, key="E")
@@ -92,6 +93,7 @@ KEYS = (
     MARK_ALL,
     GENERATE,
     USE,
+    ACCEPT,
     IMPORT,
     EXPORT,
     WRAP,
@@ -145,6 +147,8 @@ _STORE_CERTIFICATE = ("key", "cert", "import")
 _OF_BOTH_HALVES = ("disable", "enable", "delete")
 _MOST_NAMED = 6
 """Number of keys that a form names; the others are counted."""
+_NEVER_SHOWN = 10_000
+"""The least width of a column that is only for filters and saved files."""
 _NO_KEY = (
     (("This user can see no key.", TextRole.STRONG),),
     (("A crypto user sees its own keys, those shared with it, and public keys.", TextRole.MUTED),),
@@ -230,7 +234,7 @@ _COLUMNS: tuple[TableColumn[KeyRow], ...] = (
         width=17,
         fills=True,
     ),
-    _extra("LINT", _broken_rules, 150),
+    _extra("LINT", _broken_rules, _NEVER_SHOWN),
 )
 _NARROW_WIDTHS = {"OWNER": 0, "CLASS": 76}
 _COLUMNS_OF_SEVERAL_USERS = tuple(
@@ -311,7 +315,9 @@ class KeyScreen(ClusterOrTokenScreen):
         row = self.keys_table.current
         if missing_host_fix(self):
             return (FIX._replace(label="add a client host"),)
-        if row and (row.violations or row.sync.differs):
+        if row and row.violations:
+            return FIX, ACCEPT, *self.main_commands
+        if row and row.sync.differs:
             return FIX, *self.main_commands
         if self.keys_table.rows.items:
             return self.main_commands
@@ -443,6 +449,8 @@ class KeyScreen(ClusterOrTokenScreen):
         """Say why the selected key cannot do what a command needs."""
         if len(self.chosen) != 1:
             return ""
+        if command is ACCEPT and not self.chosen[0].violations:
+            return "there is no advice on this key"
         return why_unfit_for(self.chosen[0], command.name)
 
     def fitting_command(self, command: UiCommand) -> UiCommand | None:
@@ -461,8 +469,6 @@ class KeyScreen(ClusterOrTokenScreen):
             return
         row = self.chosen[0]
         names = {WRAP.name, *(name for name, use in NEEDED_USES.items() if use in row.uses)}
-        if row.kind == "secret":
-            names.discard(SIGN.name)  # its signature is a MAC
         allowed = [name for name in names if not why_unfit_for(row, name)]
         if offers := [offer for offer in self.menu.offers() if offer.command.name in allowed]:
             self.menu.open(f"Use {row.key.identity}", offers)
@@ -470,6 +476,15 @@ class KeyScreen(ClusterOrTokenScreen):
             self.warn(f"{row.key.identity} only wraps other keys: select one and press U, or press . for Unwrap")
         else:
             self.warn(f"{row.key.identity} allows no use; if it was disabled, press . for Enable")
+
+    def action_accept(self) -> None:
+        """Ask for a waiver of the findings on the selected key."""
+        from hsmctl.screens.views.key.accept import ask_to_accept
+
+        if why := self._why_no_target(ACCEPT.name, several=False) or self.why_unfit(ACCEPT):
+            self.warn(why)
+        elif self.own.value:
+            ask_to_accept(self, self.chosen[0], self.own.value.replica, self._join)
 
     async def action_fix(self) -> None:
         """Open the step for the selected key, or for the worst problem. One that differs gets no fix of a rule."""
@@ -684,10 +699,10 @@ class KeyScreen(ClusterOrTokenScreen):
         if rows.differing:
             sync_mark = Mark.ATTENTION if rows.marks[Mark.ATTRIBUTES] == rows.differing else Mark.BAD
             verdict = sync_mark, "not in sync", f"The {holders} differ in {counted(rows.differing, 'key')}"
-        elif failed or warned:
-            says = f"{counted(failed + warned, 'key')} did not pass the rules for keys"
-            lint_mark = Mark.BAD if failed else Mark.ATTENTION
-            verdict = lint_mark, "lint", says
+        elif failed:
+            verdict = Mark.BAD, "unresolved", f"An open problem names {counted(failed, 'key')}"
+        elif warned:
+            verdict = Mark.ATTENTION, "advice", f"{counted(warned, 'key')} could be safer; f fixes, w accepts"
         elif rows.rows and self.cluster is None:
             verdict = NO_FINDING, "passed", self._passed_on_token()
         elif rows.left_out and rows.left_out == len(rows.rows):

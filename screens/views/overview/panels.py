@@ -197,7 +197,10 @@ class _Meter(NamedTuple):
 
 def capacity_lines(cluster: Cluster, status: ClusterStatus | None, width: int, *, roomy: bool) -> list[Spans]:
     """Show the limits of the cluster, and whether it survives the loss of a zone. `roomy` adds the counts."""
-    return [*(_meter_line(meter, width, roomy=roomy) for meter in _meters(cluster, status)), *_zone_loss(cluster)]
+    return [
+        *(_meter_line(meter, width, roomy=roomy) for meter in _meters(cluster, status)),
+        *_zone_loss(cluster, width),
+    ]
 
 
 def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> str:
@@ -258,12 +261,15 @@ def _used_of_limit(meter: _Meter, figure_role: TextRole) -> Spans:
     return (f"{used:>7}", figure_role), (f" of {meter.most:,}", TextRole.MUTED)
 
 
-def _zone_loss(cluster: Cluster) -> Iterator[Spans]:
+def _zone_loss(cluster: Cluster, width: int) -> Iterator[Spans]:
     zones = [hsm.zone for hsm in cluster.active_hsms]
     if zones:
         remaining = len(zones) - max(map(zones.count, zones))
         verb = "remains" if remaining == 1 else "remain"
-        yield ((f" If an AZ fails, {counted(remaining, 'HSM')} {verb}", TextRole.MUTED),)
+        says = f" If an AZ fails, {counted(remaining, 'HSM')} {verb}"
+        if len(says) > width:
+            says = f" AZ outage: {counted(remaining, 'HSM')} left"
+        yield ((says, TextRole.MUTED),)
 
 
 def _day_sign(day: date, days: set[date], gap: str) -> Span:

@@ -50,7 +50,7 @@ from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, problem_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.measure_panel import MeasurePanel
-from hsmctl.screens.widgets.panel import Area, Panel
+from hsmctl.screens.widgets.panel import Area, LastRow, Panel
 from hsmctl.screens.widgets.repair_text import finished_repair_lines
 from hsmctl.screens.widgets.table import Table
 from textual import on, work
@@ -70,13 +70,6 @@ _USUAL_DELAY = timedelta(minutes=3)
 """How late CloudWatch's newest value may be before the plot shows that as a gap."""
 _ROOMY = 100
 """Width from which the capacity is shown in counts."""
-
-
-class _LastRow(Area):
-    def on_resize(self) -> None:
-        """Show no frames without room for a line: they would read as "no events"."""
-        for panel in self.children:
-            panel.visible = self.size.height > 2
 
 
 class OverviewScreen(ClusterBaseScreen):
@@ -168,7 +161,7 @@ class OverviewScreen(ClusterBaseScreen):
             yield Panel("Clients", self._clients)
             yield Panel("Backups", self._backups)
             yield self._capacity_panel
-        with _LastRow(classes="rest"):
+        with LastRow(classes="rest"):
             yield Panel("Recent events (UTC)", self._events, id="events")
             yield self._sessions
 

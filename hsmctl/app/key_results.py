@@ -1,0 +1,97 @@
+"""The results of key operations for the terminal UI: what happened, then the facts."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from hsmctl.app.form_fields import ResultSummary
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import counted
+from hsmctl.key.commands.access_options import sharing_lines
+from hsmctl.key.commands.derive import KeyDerived
+from hsmctl.key.commands.file_output import DataMade, KeyWritten
+from hsmctl.key.commands.generate import KeyMade, coverage_lines
+from hsmctl.key.commands.import_export import ImportedKey
+from hsmctl.key.commands.issue import CertificateWritten
+from hsmctl.key.commands.key_table import KeyRow
+from hsmctl.key.commands.sign import SignatureChecked, SignatureMade
+from hsmctl.token.rules.key import MaterialKind, text
+from hsmctl.token.rules.key_name import name_in_result
+from hsmctl.token.rules.key_purpose import USES
+
+
+def key_result(verb: str, document: object) -> ResultSummary | None:
+    """Return the summary of a key command's answer; None if that is a list, or a text to copy, such as a PEM."""
+    if isinstance(document, KeyMade):
+        return _new_key("Created", document.keys, document)
+    if isinstance(document, ImportedKey):
+        return _imported(document, is_unwrapped=verb == "unwrap")
+    if isinstance(document, KeyDerived) and document.made:
+        summary = _new_key("Derived", [document.made], document)
+        return replace(summary, facts=(*summary.facts, ("Derived with", f"{document.algorithm} from {document.key}")))
+    if isinstance(document, SignatureChecked):
+        return _checked(document)
+    return _written(document)
+
+
+def _new_key(action: str, keys: Sequence[KeyRow], document: KeyMade | ImportedKey | KeyDerived) -> ResultSummary:
+    key = keys[0]
+    evidence = "Check value" if key.fingerprint_kind == MaterialKind.CHECK_VALUE else "Fingerprint"
+    facts = (
+        ("Type", key.algorithm),
+        ("Objects", ", ".join(row.object_class.replace("-", " ") for row in keys)),
+        ("Usage", ", ".join(use for use in USES if any(use in row.attributes for row in keys))),
+        ("ID", key.key_id.hex()),
+        (evidence, (key.fingerprint or b"").hex()),
+        ("Present on", ", ".join(document.seen_on)),
+    )
+    notes = coverage_lines(document.missing_on, document.coverage)
+    if not isinstance(document, KeyDerived):
+        notes += sharing_lines(document.sharing)
+    return ResultSummary(headline=f"{action} {key.label}", facts=facts, notes=notes)
+
+
+def _imported(imported: ImportedKey, *, is_unwrapped: bool) -> ResultSummary:
+    summary = _new_key("Imported", [imported.key, *imported.certificates], imported)
+    notes = list(summary.notes)
+    if is_unwrapped and imported.key.fingerprint:
+        notes.append("Compare these facts with those of the original key.")
+    elif is_unwrapped:
+        notes.append("It has no check value to compare with that of the original key.")
+    return replace(summary, facts=(*summary.facts, ("Source", imported.source)), notes=notes)
+
+
+def _checked(checked: SignatureChecked) -> ResultSummary:
+    facts = (("Key", name_in_result(checked.key)), ("Reason", checked.why or ""))
+    if checked.fits:
+        return ResultSummary(mark=Mark.PROVED, headline="The signature is valid", facts=facts)
+    return ResultSummary(mark=Mark.BAD, headline="The signature is not valid", facts=facts)
+
+
+def _written(document: object) -> ResultSummary | None:
+    if not isinstance(document, SignatureMade | KeyWritten | DataMade | KeyDerived | CertificateWritten):
+        return None
+    if not document.written_to:
+        return None
+    facts = [("Key", name_in_result(document.key))]
+    if isinstance(document, SignatureMade):
+        facts += [("Algorithm", f"{document.algorithm} {document.hash}".strip().upper()), ("Made on", document.replica)]
+    elif isinstance(document, CertificateWritten):
+        certificate = document.certificate
+        facts += [
+            ("Purpose", " and ".join(document.purposes)),
+            ("Subject", text(certificate.subject.encode())),
+            ("Names", text(", ".join(document.names).encode())),
+            ("Issuer", text(certificate.issuer.encode())),
+            ("Serial", certificate.serial),
+            ("Valid until", certificate.not_after[:10]),
+        ]
+    elif isinstance(document, KeyWritten):
+        facts += [("Other keys", ", ".join(document.other_keys)), ("Format", document.format)]
+        facts.append(("Size", counted(document.bytes, "byte")))
+    else:
+        facts += [("Algorithm", document.algorithm.upper()), ("Size", counted(document.bytes, "byte"))]
+    path = Path(document.written_to).absolute()
+    return ResultSummary(headline=f"Saved {path.name}", facts=(*facts, ("Folder", str(path.parent))))

@@ -1,0 +1,108 @@
+"""The form that accepts the findings on a key until a date, as waivers in the configuration."""
+
+from __future__ import annotations
+
+import glob
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import date, timedelta
+from functools import partial
+from pathlib import Path
+
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.key_rows import KeyRow
+from hsmctl.screens.state.saved_settings import is_saved, save_settings
+
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Pick, first
+from hsmctl.base.errors import UsageError
+from hsmctl.base.settings.editor import ConfigFile
+from hsmctl.base.waiver import Waiver
+from hsmctl.connection import Connection
+from hsmctl.key.rules.lint_waivers import key_name
+
+_USUAL_TERM = timedelta(days=90)
+_LABEL = "label"
+_PLACE = "place"
+
+
+def waiver_form(row: KeyRow, place_name: str, today: date) -> Form:
+    """Return the form for the findings on a key; `place_name` is that of its cluster or token."""
+    findings = {violation.rule.rule_id: violation.saw for violation in row.violations}
+    boxes = (
+        Field(name=rule_id, kind=FieldKind.FLAG, label="Accept", help=capital(f"it {saw}"), suggested="yes")
+        for rule_id, saw in findings.items()
+    )
+    scopes = [Pick(_PLACE, f"All keys of {place_name}")]
+    if key_name(row.key):
+        scopes.insert(0, Pick(_LABEL, "Keys with this label"))
+    fields = (
+        Field(name="reason", label="Reason", help="Auditors see it in the posture check.", required=True),
+        Field(
+            name="until",
+            label="Until",
+            help="After this day, the advice is shown again.",
+            required=True,
+            suggested=str(today + _USUAL_TERM),
+            check=partial(_wrong_with_end, today),
+        ),
+        *boxes,
+        Field(name="scope", label="For", help="A label counts in every cluster of the context.").choosing(scopes),
+    )
+    about = "The key stays as it is, and audits list the finding as accepted."
+    title = f"Accept the advice on {row.key.identity}"
+    return Form(path=("accept",), title=title, help=about, fields=fields, changes=False, plans=False)
+
+
+def typed_waivers(row: KeyRow, place: str, values: FieldValues, today: date) -> list[Waiver]:
+    """Return the waivers for the values of the form; `place` is the id of the cluster, or the name of the token.
+
+    Raises:
+        UsageError: a value is missing or invalid.
+    """
+    reason = first(values, "reason").strip()
+    until = first(values, "until").strip()
+    if not reason:
+        raise UsageError("Reason", "a value is required")
+    if complaint := _wrong_with_end(today, until):
+        raise UsageError("Until", complaint)
+    waivers = []
+    for violation in row.violations:
+        about = place
+        if first(values, "scope") == _LABEL:
+            about = glob.escape(key_name(violation.key))
+        if first(values, violation.rule.rule_id):
+            rule_id = violation.rule.rule_id
+            waivers.append(Waiver(rule=rule_id, about=about, reason=reason, until=date.fromisoformat(until)))
+    if not waivers:
+        raise UsageError("Accept", "tick at least one finding")
+    return list(dict.fromkeys(waivers))
+
+
+def add_waivers(connection: Connection, path: Path, waivers: Sequence[Waiver]) -> bool:
+    """Use the waivers from now on. Returns whether they were saved, which needs a context of the file.
+
+    Raises:
+        HsmctlError: the file cannot be changed.
+    """
+    context = connection.context
+    if not is_saved(context, path):
+        with_waivers = replace(context, waivers=(*context.waivers, *waivers))
+        connection.use_settings(replace(connection.settings, context=with_waivers))
+        return False
+
+    def add(file: ConfigFile) -> None:
+        for waiver in waivers:
+            file.add_waiver(context.name, waiver)
+
+    save_settings(connection, path, add)
+    return True
+
+
+def _wrong_with_end(today: date, text: str) -> str:
+    try:
+        end = date.fromisoformat(text)
+    except ValueError:
+        return f"write a date such as {today + _USUAL_TERM}"
+    if end < today:
+        return "this day is over"
+    return ""

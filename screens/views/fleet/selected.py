@@ -1,0 +1,68 @@
+"""The selected cluster as its overview shows it: HSMs by zone, clients, backups and capacity."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.hsm_figures import figures_by_zone
+from hsmctl.screens.views.overview.panels import (
+    NOT_READ,
+    ClientRow,
+    backup_lines,
+    capacity_lines,
+    client_columns,
+    client_rows,
+    no_client_lines,
+)
+from hsmctl.screens.views.overview.zone_cards import ZoneCards
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.panel import LastRow, Panel
+from hsmctl.screens.widgets.table import Table
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Cluster
+
+_ROOMY = 100
+"""Width from which the capacity is shown in counts."""
+
+
+class _ShownZones(ZoneCards):
+    def allow_focus(self) -> bool:
+        return False
+
+
+class SelectedCluster:
+    """Two rows of panels. They take no cursor, because the keys of this screen act on clusters."""
+
+    def __init__(self) -> None:
+        self._zones = _ShownZones()
+        self._clients: Table[ClientRow] = Table((), lambda client: client.name, id="clients")
+        self._clients.can_focus = False
+        self._backups = Detail()
+        self._capacity = Detail(id="capacity")
+        panels = Panel("Clients", self._clients), Panel("Backups", self._backups), Panel("Capacity", self._capacity)
+        self.rows = self._zones, LastRow(*panels, id="summary", classes="row")
+        self.hide()
+
+    def hide(self) -> None:
+        """Show nothing."""
+        for row in self.rows:
+            row.display = False
+
+    def show(self, cluster: Cluster, fleet: FleetState, now: datetime, room: Size) -> None:
+        """Show a cluster; `room` is that for the cards of its zones."""
+        for row in self.rows:
+            row.display = True
+        status = fleet.statuses.get(cluster.cluster_id)
+        known = fleet.known_problems(cluster)
+        self._zones.show(figures_by_zone(cluster, fleet), room)
+        clients = client_rows(status, known)
+        self._clients.show(clients, client_columns(clients))
+        if status is None and fleet.status_error:
+            self._clients.set_empty_text(NOT_READ)
+            self._backups.show(NOT_READ)
+        else:
+            self._clients.set_empty_text(no_client_lines(status))
+            self._backups.draw(lambda size: backup_lines(status, known, now, size))
+        self._capacity.draw(lambda size: capacity_lines(cluster, status, size.width, roomy=room.width >= _ROOMY))

@@ -1,0 +1,37 @@
+"""Ask for a waiver of the findings on a key."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hsmctl.screens.forms.waiver import add_waivers, typed_waivers, waiver_form
+from hsmctl.screens.frame.data_screen import DataScreen
+from hsmctl.screens.state.key_rows import KeyRow
+from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.widgets.form_window import FormWindow
+
+from hsmctl.app.form_fields import FieldValues, FormAnswer
+from hsmctl.token.rules.replica import Replica
+
+
+def ask_to_accept(screen: DataScreen, row: KeyRow, replica: Replica, accepted: Callable[[], object]) -> None:
+    """Open the form for a key that `replica` has listed. `accepted` is called once the waivers apply."""
+    connection = screen.session.connection
+    path = screen.hsmctl_app.config_file
+    today = connection.clock.now().date()
+    place = replica.cluster_id or replica.name
+
+    def accept(values: FieldValues) -> FormAnswer:
+        waivers = typed_waivers(row, place, values, today)
+        says = f"Accepted until {waivers[0].until}, and saved in {path}"
+        if not add_waivers(connection, path, waivers):
+            says = "Accepted until you quit: this context is not in the configuration file"
+        return FormAnswer(lines=(says,))
+
+    def show_result(answer: object) -> None:
+        if isinstance(answer, FormAnswer):
+            screen.notify(answer.lines[0], markup=False)
+            accepted()
+
+    form = waiver_form(row, cluster_name(screen.cluster) if screen.cluster else place, today)
+    screen.app.push_screen(FormWindow(form, {}, accept, note="It becomes a waiver in the configuration."), show_result)

@@ -1,0 +1,65 @@
+"""A table without column titles, whose rows stand in groups below headings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TypeVar
+
+from hsmctl.screens.widgets.column import fit_spans
+from hsmctl.screens.widgets.glyph import TextRole
+from hsmctl.screens.widgets.table import Table
+from textual.strip import Strip
+
+Item = TypeVar("Item")
+
+
+class GroupedTable(Table[Item]):
+    """The cursor skips the headings."""
+
+    _lines: Sequence[int | str] = ()
+    """For each line, the number of its row or the text of its heading."""
+
+    def show_groups(self, groups: Mapping[str, Sequence[Item]]) -> None:
+        """Show items by their headings; an empty heading takes no line."""
+        items: list[Item] = []
+        lines: list[int | str] = []
+        for heading, members in groups.items():
+            if heading:
+                lines.append(heading)
+            lines += range(len(items), len(items) + len(members))
+            items += members
+        self._lines = lines
+        self.show(items)
+
+    def watch_cursor(self, old: int, new: int) -> None:
+        """Redraw all lines, because rows and lines have different numbers."""
+        self.refresh()
+        super().watch_cursor(old, new)
+
+    @property
+    def _line_count(self) -> int:
+        return len(self._lines)
+
+    def _row_at(self, y: int) -> int:
+        """Return the row in a line; for a heading or an empty line, one beyond the last."""
+        line = y + self.scroll_offset.y
+        if line < len(self._lines) and isinstance(row := self._lines[line], int):
+            return row
+        return len(self._shown)
+
+    def _line_at(self, y: int, scrolled: int) -> Strip:
+        if y + scrolled >= len(self._lines):
+            return super()._line_at(y, scrolled)
+        line = self._lines[y + scrolled]
+        if isinstance(line, int):
+            return super()._line_at(line, 0)
+        return self._painter.strip(fit_spans(((line, TextRole.HEADING),), self._room), self.size.width)
+
+    def _follow(self) -> None:
+        """Scroll just enough to show the cursor and the line above it, which may be its heading."""
+        if self.cursor not in self._lines:
+            return
+        line = self._lines.index(self.cursor)
+        top = max(0, line - max(2, self.size.height) + 1, min(self.scroll_offset.y, line - 1))
+        if top != self.scroll_offset.y:
+            self.scroll_to(y=top, animate=False)

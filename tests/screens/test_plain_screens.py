@@ -1,0 +1,68 @@
+"""Clusters, panels at full size, the groups of actions, pickers, and operations that are running."""
+
+from dataclasses import replace
+
+from hsmctl.screens.forms.job import Situation
+from hsmctl.screens.forms.picks import with_picks
+from hsmctl.screens.frame.problem_panel import whole_clauses
+from hsmctl.screens.frame.registry import commands_by_screen
+from hsmctl.screens.state.action_groups import OF_THE_ROW
+from hsmctl.screens.state.command import ArgumentKind
+from hsmctl.screens.state.running_change import of_journal
+from support.screens.operation_world import with_operation
+from support.screens.stage import opened, staged
+from support.world import HSMS, NOW, ZONES, World, three_hsms
+
+from hsmctl.app import forms
+
+
+async def test_clusters_has_the_panels_of_the_overview_and_z_enlarges_each():
+    async with opened() as stage:
+        await stage.sees(ZONES[0], HSMS[0], "Backups", "Capacity")
+        await stage.press("z")
+        await stage.misses("Capacity")
+        await stage.press("z")
+        await stage.sees(HSMS[0])
+        await stage.misses(HSMS[1])
+        await stage.press("escape")
+        await stage.sees(HSMS[1], "Capacity")
+        assert stage.app.screen.table.has_focus
+
+
+async def test_actions_begin_with_what_fits_the_selection():
+    async with opened(size=(120, 40)) as stage:
+        await stage.press("2", "a")
+        await stage.sees(f"For {HSMS[0]}", "Go to")
+        assert stage.text.index(":replace") < stage.text.index(":scale")
+        await stage.press("end")
+        await stage.sees("Session", ":quit")
+
+
+def test_the_commands_of_rows_exist():
+    declared = {(screen, command.name) for screen, command in commands_by_screen()}
+    assert {(screen, name) for screen, names in OF_THE_ROW.items() for name in names.split()} <= declared
+
+
+def test_a_picker_of_hsms_shows_their_zones():
+    situation = Situation(
+        form=forms.form(("hsm", "replace")),
+        connection=World().hsmctl(),
+        clusters=[three_hsms()],
+        listed={ArgumentKind.HSM: HSMS},
+    )
+    field = next(field for field in with_picks(situation).fields if field.takes == "hsm")
+    assert [pick.meaning for pick in field.picks] == list(ZONES)
+
+
+def test_a_long_explanation_ends_with_a_whole_clause():
+    assert whole_clauses("It is late. Do not wait; ask for help now", 24, 1) == "It is late. Do not wait."
+
+
+async def test_an_operation_that_was_resumed_is_no_longer_called_interrupted(tmp_path):
+    connection = with_operation(World()).hsmctl(folder=tmp_path)
+    async with staged(connection) as stage:
+        await stage.sees("interrupted")
+        session = stage.app.session
+        run = replace(of_journal(connection.operations.current()[0], NOW), step_began=NOW)
+        session._set_fleet(session.fleet._replace(runs=(run,)))
+        await stage.misses("interrupted")
