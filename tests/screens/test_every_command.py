@@ -136,6 +136,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "probe": ("", "no client host"),
     },
     "user": {
+        "check": ("", _checked),
         "create_user": ("", "user create"),
         "password": ("", "user change-password"),
         "unlock": ("", "user unlock"),
@@ -194,6 +195,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     },
     "clients": {"check_clients": ("", "not checked"), "probe": ("", "no SSH host to test from")},
     "backups": {
+        "check": ("", _checked),
         **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in BACKUP_FORMS},
         "retain_backup": ("", "Retain backup-"),
         "release_backup": ("", "Release backup-"),
