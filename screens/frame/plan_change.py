@@ -274,7 +274,9 @@ class _Review:
             return FormAnswer()
 
         window = FormWindow(settings_form(commands), {}, save, note=f"They are saved in {app.config_file}.")
-        return isinstance(await app.push_screen(window, wait_for_dismiss=True), FormAnswer)
+        answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+        app.push_screen(window, answer.set_result)
+        return isinstance(await answer, FormAnswer)
 
     def _with_saving(self, plan: Plan) -> Plan:
         """Add the saving of settings to a plan, except in the lab, which writes its context anew at every start."""
