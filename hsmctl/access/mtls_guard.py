@@ -110,9 +110,12 @@ class MtlsGuard(Service):
         """Check hosts against the trust anchors and the enforcement that come back with a backup."""
         policies = self.use(MtlsPolicies)
         policy = policies.of_backup(backup)
+        original_id = backup.source_cluster or backup.cluster_id
+        if policy is None and policies.should_answer(original_id):
+            why = f"the trust anchors of {original_id} could not be read"
+            return (Precondition(what="the backup's mutual TLS accepts the hosts", holds=True, unknown=True, why=why),)
         if policy is None or not policy.anchors:
             return ()
-        original_id = backup.source_cluster or backup.cluster_id
         trusts = [policies.trust(state, original_id, policy.anchors) for state in states]
         fix = (
             "restore a newer backup, or give the host a certificate of a CA that was registered when this one was "

@@ -75,6 +75,11 @@ class MtlsPolicies(Service):
             return _after(None, earlier_changes)
         return _before(self.with_enforcement(originals[0], today), later_changes, earlier_changes)
 
+    def should_answer(self, cluster_id: str) -> bool:
+        """Return whether a cluster can have trust anchors, and has an HSM from which to read them."""
+        originals = [cluster for cluster in self.account.described() if cluster.cluster_id == cluster_id]
+        return any(cluster.active_hsms and cluster.hsm_type != _TYPE_WITHOUT_MTLS for cluster in originals)
+
     def trust(
         self, state: ClientState, cluster_id: str, anchors: Sequence[str] | None, new_path: str = ""
     ) -> HostTrust:

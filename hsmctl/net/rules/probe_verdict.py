@@ -56,7 +56,7 @@ def combine(static: str | None, probe: ProbeResult | None) -> Combined:
     verdict, agreement, explanation = _COMBINED[predicted, outcome]
     if explanation is None:
         return Combined(verdict, agreement, f"{observation}, as the configuration predicts")
-    return Combined(verdict, agreement, f"{observation}. {explanation}")
+    return Combined(verdict, agreement, f"{observation}. " + explanation)
 
 
 def probe_alone(probe: ProbeResult) -> tuple[NetVerdict, str] | None:

@@ -101,7 +101,7 @@ def _findings(shown: Sequence[LossOutcome]) -> list[RecoveryFinding]:
     return [finding for each in shown for finding in each.findings]
 
 
-_ANSWERS = ("HSMs", "capacity", "backup copy", "clone")
+_ANSWERS = ("HSMs", "capacity", "keys", "backup copy", "clone")
 """The topics that say what is left, which is what was asked."""
 
 
