@@ -105,7 +105,8 @@ def test_special_characters_are_kept_or_escaped() -> None:
     cases = [Case(labels={"key": ODD}, level=Level.WARNING, says=ODD, seconds={"open_p50": 0.25})]
     check = Check(level=Level.WARNING, says=ODD, figures={"keys": 1}, cases=cases)
     text = "\n".join(exposition("a.b", check, ORIGIN, NOW)) + "\n"
-    assert value(samples(text), "hsmctl_a_b_open_p50_seconds", key=ODD, account="111122223333") == 0.25
+    label = 'a "quoted" \\ back\nslash \\x1b[2J <&> é \\ud800'
+    assert value(samples(text), "hsmctl_a_b_open_p50_seconds", key=label, account="111122223333") == 0.25
     [suite] = ElementTree.fromstring(junit_xml("a.b", check, ORIGIN, NOW))
     name = suite.findall("testcase")[1].get("name", "")
     assert name.startswith('a "quoted" \\ back\\x0aslash \\x1b[2J <&> é \\ud800')

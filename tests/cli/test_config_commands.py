@@ -170,7 +170,7 @@ def test_use_context_leaves_the_file_alone_when_it_refuses(tmp_path: Path, text:
 
 
 def test_doctor_finds_no_problem_in_a_complete_installation(tmp_path: Path) -> None:
-    ran = hsmctl(World(), "doctor", folder=tmp_path / "state")
+    ran = hsmctl(World(), "doctor", "-o", "wide", folder=tmp_path / "state")
     assert ran.code == ExitCode.OK
     assert [line.split()[2] for line in ran.out.splitlines()[1:] if "next: " not in line] == [
         "python",

@@ -49,7 +49,7 @@ WHOLE_CLUSTER = (
     ("hsm delete", f"{HSMS[0]} --dry-run", "cards"),
     ("hsm replace", f"{HSMS[0]} --dry-run", "cards"),
     ("user delete", "payments --dry-run", "cards"),
-    ("doctor", "", EVERY_KEY),
+    ("doctor", "-o wide", EVERY_KEY),
 )
 """Each with its arguments, and what it says if it has listed the key."""
 THROUGH_SYNC_CHECK = """

@@ -149,7 +149,8 @@ def test_a_plan_for_500_keys_is_a_summary_and_json_and_wide_have_every_key():
     assert len(text.splitlines()) < 15
     first = "(500 keys): tmp-000, tmp-001, tmp-002, tmp-003, tmp-004 and 495 more"
     assert f"must be disabled for 7 days first {first}" in " ".join(text.split())
-    assert f"delete AES-256 secret-key {first}" in " ".join(text.split())
+    allowed = hsmctl(world, *words, "--now", "a test").out
+    assert f"delete AES-256 secret-key {first}" in " ".join(allowed.split())
     assert "hsm-" not in text
     assert "delete secret-key tmp-499" in hsmctl(world, *words, "-o", "wide").out
     assert len(hsmctl(world, *words, "-o", "json").document["data"]["steps"]) == 500

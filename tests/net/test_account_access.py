@@ -47,7 +47,7 @@ def test_an_accounts_own_entry_comes_before_the_role_for_all(tmp_path):
 
 
 def test_the_hint_is_a_setting_that_gives_access(tmp_path):
-    key, _ = commands_in(access_hint(OTHER))[0].arguments
+    key, _ = commands_in(access_hint(OTHER))[-1].arguments
     file = ConfigFile(tmp_path, f'[context.prod]\naccounts.{OTHER}.profile = "wrong"')
     file.set("prod", {key: "hsmctl-network"})
     assert file.contexts()["prod"].access_to(OTHER) == AccountEntry(role="hsmctl-network")

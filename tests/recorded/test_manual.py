@@ -118,7 +118,7 @@ def test_every_topic_that_a_message_names_exists() -> None:
     sources = [path.read_text() for area in ("hsmctl", "screens") for path in (root_folder / area).rglob("*.py")]
     named = {topic for source in sources for topic in re.findall(r"hsmctl help ([a-z][\w-]*)", source)}
     assert "runbook" in named
-    assert named <= {*PAGES, *SECTIONS, "schema"}
+    assert named - {*PAGES, *SECTIONS, "schema"} == {"mfa"}  # the example of a search
 
 
 def test_no_example_or_table_stands_twice() -> None:

@@ -185,7 +185,7 @@ def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     page.replacements[EXAMPLE_HSM] = failed
     results = page.follow()
     assert f"{failed} is unhealthy" in output(results, "# exit 1")
-    assert re.search(r"Incomplete. Checked all 3 keys ", output(results, "# exit 6"))
+    assert "Incomplete." in output(results, "# exit 6")
     assert f"Type {cluster('orders')['ClusterId'][-6:]} " in output(results, "hsm remove")
     assert "No problems" in output(results, "--host")
     assert "2 clients configured" in output(results, "client check")

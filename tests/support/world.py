@@ -335,4 +335,4 @@ class FakeLabProgram:
 
 
 _LAB_CONTROL = ("start", "status", "stop", "reset", "logs", "equip", "activate", "seed", "clone_for", "context")
-_LAB_CONTROL += ("is_stopped",)
+_LAB_CONTROL += ("is_stopped", "harden", "slow_down")

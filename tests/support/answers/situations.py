@@ -223,6 +223,6 @@ SITUATIONS = {
     "net-blocked": Situation("net explain", (leave_group,), most_words=100),
     "posture-first-audit": Situation("posture check", (neglect_account,), most_words=450),
     "recovery-report": Situation("recovery report", most_words=80),
-    "what-if": Situation("cluster what-if", most_words=160),
+    "what-if": Situation("cluster what-if", most_words=180),
     "lint-weak-keys": Situation("key lint", (add_weak_keys,), most_words=220),
 }

@@ -29,6 +29,8 @@ class FakeLab:
         self.options = LabOptions()
         self.equipped = ""
         """The cluster that the client host was configured for."""
+        self.hardened = ""
+        self.slow_factor = 0.0
 
     def start(self, options: LabOptions) -> LabStatus:
         if self.exists and options != self.options:
@@ -47,6 +49,12 @@ class FakeLab:
 
     def equip(self, cluster_id: str) -> None:
         self.equipped = cluster_id
+
+    def harden(self, cluster_id: str) -> None:
+        self.hardened = cluster_id
+
+    def slow_down(self, factor: float) -> None:
+        self.slow_factor = factor
 
     def status(self) -> LabStatus:
         clusters = self._plane.held.values() if self.exists else ()
