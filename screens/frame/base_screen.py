@@ -107,7 +107,8 @@ class BaseScreen(DataScreen):
         self._reloader.begin()
 
     def come_back(self) -> None:
-        """Show nothing that is older than the problems that lead here, and no old failure."""
+        """Show nothing that is older than the problems that lead here, and no old failure. Show all panels."""
+        self._zoom.end()
         self._reloader.come_back()
 
     def on_screen_resume(self) -> None:
