@@ -408,6 +408,8 @@ def _assumption_lines(assumed: Sequence[CheckResult], page: Page) -> Iterator[st
     if names := [result.what.removeprefix(_ASSUMPTION) for result in untested if result not in shown]:
         words = f"Not tested: {', '.join(names)} (-o wide says why)".split()
         yield from wrapped(FindingLevel.UNKNOWN.mark.glyph, words, page.width, 2)
+    if names := [result.what.removeprefix(_ASSUMPTION) for result in assumed if result.level is FindingLevel.OK]:
+        yield from wrapped(FindingLevel.OK.mark.glyph, f"Passed: {', '.join(names)}".split(), page.width, 2)
 
 
 def _result_lines(results: Sequence[CheckResult], page: Page) -> Iterator[str]:
