@@ -120,7 +120,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
     },
     "key": {
         "mark": ("", "1 marked"),
-        "accept": ("", "there is no advice on this key"),
+        "accept": ("", "Accept the advice on db-kek-00"),
         "use": ("", "Use db-kek-00"),
         "check": ("", _checked),
         "mark_all": ("", "5 marked"),
