@@ -200,6 +200,16 @@ def test_differing_counts_of_a_new_hsm_are_not_called_unknown():
     assert (ran.code, f"4 on {HSMS[0]}" in ran.out) == (ExitCode.OK, True), ran.out
 
 
+def test_a_new_hsm_without_both_counts_stands_once_below_other_problems():
+    world = Region()
+    world.estate.others |= {"HsmUsersAvailable": 1020.0}
+    hsmctl(world, "hsm", "add")
+    world.estate.keys = {HSMS[0]: [4.0] * 3, HSMS[1]: [5.0] * 3, HSMS[2]: [5.0] * 3}
+    world.consoles.cluster.down["app1"] = DENIED
+    ran = hsmctl(world, "sync", "check", "--via", "host")
+    assert ran.out.count("just joined") == 1, ran.out
+
+
 def test_checks_say_why_a_new_hsm_was_not_compared():
     world = Region()
     hsmctl(world, "hsm", "add")

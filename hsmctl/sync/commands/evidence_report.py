@@ -249,11 +249,13 @@ def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
         if row.kind == EvidenceKind.KEY and row.cause in (MISSING, LOST) and not page.wide:
             cause = (row.severity, row.hsms, row.candidates, row.certainty)
         rows_by_cause.setdefault(cause, []).append(row)
-    for number, (row, *others) in enumerate(rows_by_cause.values()):
+    headlines = dict.fromkeys(rows[0].headline for rows in rows_by_cause.values())
+    explained_headlines = list(headlines)[:_MOST_EXPLAINED]
+    for row, *others in rows_by_cause.values():
         notes = [further_keys_note([other.name for other in others])]
         if page.wide:
             notes += all_notes(row.evidence, row.effect, row.caution, row.next_steps)
-        elif number < _MOST_EXPLAINED and row.severity != EvidenceSeverity.NOTE:
+        elif row.headline in explained_headlines and row.severity != EvidenceSeverity.NOTE:
             notes.append(short_note(row.effect, row.caution))
         yield ProblemText(
             mark=EvidenceSeverity(row.severity).mark,
