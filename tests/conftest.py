@@ -73,6 +73,13 @@ def _check_suggested_commands():
     assert not faults, "\n".join(faults)
 
 
+@pytest.fixture(autouse=True, scope="module")
+def _usual_umask():
+    """Keep a file whose tests change the umask from passing it on to the next file."""
+    yield
+    os.umask(0o022)
+
+
 def pytest_collection_finish():
     gc.freeze()
 

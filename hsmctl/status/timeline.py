@@ -161,8 +161,9 @@ class Timelines(Service):
         def read(query: _SourceQuery) -> _SourceEvents:
             return self.account.once((scope, str(query)), partial(query.read, scope))
 
+        arrivals = each(queries, read, clock=self.clock, deadline=deadline)
         answers = []
-        for query, outcome in each(queries, read, clock=self.clock, deadline=deadline):
+        for query, outcome in sorted(arrivals, key=lambda arrival: queries.index(arrival[0])):
             answer = _SourceEvents(error=outcome.error) if isinstance(outcome, Failed) else outcome.value
             source = SourceRead(
                 source=query.source,

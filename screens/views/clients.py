@@ -368,7 +368,7 @@ class ClientsScreen(BaseScreen):
     def _problem_lines(self, row: ClientRow, width: int) -> Iterator[Spans]:
         if row.error:
             hint = self.runnable(error_hint(row.error))
-            yield from finding_lines(Mark.UNREADABLE, str(row.error), f"Next: {hint}", width)
+            yield from finding_lines(Mark.UNREADABLE, str(row.error), "Next: " + hint, width)
         components: dict[tuple[Mark, str, str], list[str]] = {}  # components often have the same problem
         for cluster, finding in row.problems:
             says = finding_words(finding)

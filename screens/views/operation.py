@@ -130,7 +130,7 @@ class OperationEntry:
         """Return what went wrong; empty if nothing did."""
         if self.run is not None and self.run.error is not None:
             if self.run.error.hint:
-                return f"{self.run.error} · {self.run.error.hint}"
+                return str(self.run.error) + " · " + self.run.error.hint
             return str(self.run.error)
         if self.journaled and self.journaled.error:
             return self.journaled.error

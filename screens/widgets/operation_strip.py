@@ -60,7 +60,7 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
             times_role = TextRole.WARN
     count = f"  {run.position}"
     if run.approval_request:  # its progress names those who have signed
-        count = f"  {run.messages[-1][1]}"
+        count = "  " + run.messages[-1][1]
     room = width - len("● ") - len(count) - len(times) - 2
     title = shortened(capital(run.title), max(_SHORTEST_STEP, room))
     step_text = ""

@@ -514,7 +514,7 @@ def _with_codes(sentence: str, codes: Sequence[str], result: ProbeResult | None)
     if result and result.answer is ProbeAnswer.REFUSED and result.target.port != PORTS[0]:
         notes.append(f"Client SDK 5 needs only port {PORTS[0]}")
     if notes:
-        return f"{sentence} ({', '.join(notes)})"
+        return sentence + f" ({', '.join(notes)})"
     return sentence
 
 
