@@ -13,6 +13,7 @@ from hsmctl.base.text_format import counted
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, Check, Level, Page, View
+from hsmctl.cluster.rules.count_gaps import odd_ones
 from hsmctl.sync.commands.finding_text import (
     all_notes,
     current_steps,
@@ -256,6 +257,7 @@ def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
         if page.wide:
             notes += all_notes(row.evidence, row.effect, row.caution, row.next_steps)
         elif row.headline in explained_headlines and row.severity != EvidenceSeverity.NOTE:
+            notes.append(_partial_counts_note(row, coverage))
             notes.append(short_note(row.effect, row.caution))
         yield ProblemText(
             mark=EvidenceSeverity(row.severity).mark,
@@ -264,6 +266,15 @@ def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
             notes=tuple(notes),
             steps=current_steps(row.next_steps, wide=page.wide) or (Fix(says=row.repair or ""),),
         )
+
+
+def _partial_counts_note(row: EvidenceRow, coverage: Coverage) -> str:
+    """Return the differing key counts, if an HSM without a count may be why a key's finding names no HSM."""
+    counts = coverage.counts.get(KEY_METRIC, {})
+    is_unlocated_key = row.kind == EvidenceKind.KEY and not row.hsms
+    if is_unlocated_key and len(counts) < coverage.active and len(set(counts.values())) > 1:
+        return f"Not every HSM has a key count. The others have {odd_ones(counts)}."
+    return ""
 
 
 def _time_note(row: EvidenceRow, page: Page) -> str:
