@@ -18,7 +18,7 @@ from hsmctl.aws.cluster import Certificates, Cluster, Hsm
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import instant
-from hsmctl.status.rules.problem import Problem
+from hsmctl.status.rules.problem import Cause, Problem
 
 Fact = tuple[str, str]
 
@@ -137,8 +137,9 @@ def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
         lines += note_lines(sign(problem.mark), problem.says, width)
         if problem.sync_finding and problem.sync_finding.effect:
             lines += wrap_spans((("   ", TextRole.PLAIN), (problem.sync_finding.effect, TextRole.MUTED)), width - 1)
-        for says in dict.fromkeys(part.says for part in problem.consequences):
-            lines += muted_lines(f"Also, {says}", width - 1, 3)
+        if problem.cause is not Cause.EXPIRY:  # what client hosts report about an expired certificate only repeats it
+            for says in dict.fromkeys(part.says for part in problem.consequences):
+                lines += muted_lines(f"Also, {says}", width - 1, 3)
         if problem.remedy.repair and problem.remedy.repair.progress:
             lines += [(), *repair_lines(problem.remedy.repair, Size(width - 1, 0))]
         else:

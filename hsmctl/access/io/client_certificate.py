@@ -13,7 +13,7 @@ from hsmctl.base.certificate_signatures import is_issued_by, weak_hash
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError, reason
 from hsmctl.base.pem import read_certificates
-from hsmctl.host.rules.mtls import MAX_ANCHOR_BYTES
+from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED, MAX_ANCHOR_BYTES
 
 _CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 _RSA_BITS = (2048, 3072, 4096)
@@ -86,14 +86,14 @@ class ClientCertificates:
         except UsageError:
             return "its client certificate is not in PEM"
         if leaf.not_valid_after_utc < now:
-            return f"its client certificate expired on {leaf.not_valid_after_utc:%Y-%m-%d}"
+            return CERTIFICATE_EXPIRED.format(leaf.not_valid_after_utc)
         if anchors is None:
             return ""
         anchor = _anchor_of(certificate, anchors)
         if anchor is None:
             return f"no trust anchor vouches for its client certificate, issued by {leaf.issuer.rfc4514_string()}"
         if anchor.not_valid_after_utc < now:
-            return f"the trust anchor of its client certificate expired on {anchor.not_valid_after_utc:%Y-%m-%d}"
+            return ANCHOR_EXPIRED.format(anchor.not_valid_after_utc)
         return ""
 
 

@@ -22,6 +22,9 @@ LEAST_LIFE = timedelta(days=180)
 LEAST_HOSTS = 2
 """How many client hosts must connect with a certificate, so that one can fail; a context with one host needs one."""
 NO_CERTIFICATE = "no client certificate is configured"
+CERTIFICATE_EXPIRED = "its client certificate expired on {:%Y-%m-%d}"
+ANCHOR_EXPIRED = "the trust anchor of its client certificate expired on {:%Y-%m-%d}"
+"""Why a host is rejected. Only the sentence is stored, so `status` recognizes it by these words."""
 
 
 class MtlsEnforcement(StrEnum):

@@ -158,7 +158,7 @@ def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemTe
     elif _is_missing_key(first):
         notes.append(further_keys_note([other.about or "" for other in others if other.part_of is None]))
         notes += dict.fromkeys(f"Also, {other.says}." for other in others if other.part_of is not None)
-    else:
+    elif first.cause != Cause.EXPIRY:  # what client hosts report about an expired certificate only repeats it
         notes += dict.fromkeys(f"Also, {other.says}." for other in others if other.says != first.says)
     if page.wide:
         notes += all_notes(first.evidence, first.effect, first.caution, first.next_steps)

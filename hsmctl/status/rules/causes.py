@@ -11,6 +11,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED
+from hsmctl.state.rules.certificates import CertificateKind
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, ranked
@@ -40,7 +42,9 @@ def link_consequences(problems: Sequence[Problem], facts: Facts) -> tuple[Proble
 def _may_have_consequences(problem: Problem) -> bool:
     is_failed_hsm = problem.topic is StatusTopic.HSM and problem.cause is Cause.STATE and problem.mark is Mark.BAD
     is_replaced = bool(problem.remedy.repair and problem.remedy.repair.title)
-    return is_failed_hsm or is_replaced or bool(problem.path.cut_off_hsms) or problem.cause is Cause.NO_METRIC
+    is_blocked_path = bool(problem.path.cut_off_hsms)
+    is_due_certificate = problem.topic is StatusTopic.CERTIFICATE and problem.cause is Cause.EXPIRY
+    return is_failed_hsm or is_replaced or is_blocked_path or is_due_certificate or problem.cause is Cause.NO_METRIC
 
 
 def _with_consequences(problem: Problem, consequences: tuple[Problem, ...]) -> Problem:
@@ -61,6 +65,8 @@ def _follows(problem: Problem, cause: Problem, facts: Facts) -> bool:
             and problem.path.blocked_by == cause.path.blocked_by
         )
         return has_same_block or _is_check_cut_off(problem, cause, facts)
+    if cause.cause is Cause.EXPIRY:
+        return _is_rejected_for(problem, cause)
     if cause.cause is Cause.NO_METRIC:
         return problem.cause is Cause.NO_METRIC and problem.says == cause.says
     if problem.severity is StatusSeverity.PENDING and problem.cause in _OF_CHANGING_HSMS:
@@ -70,6 +76,16 @@ def _follows(problem: Problem, cause: Problem, facts: Facts) -> bool:
     if cause.topic is StatusTopic.HSM:
         return _follows_from_failed_hsm(problem, cause)
     return _is_hold_for(problem, cause, facts)
+
+
+def _is_rejected_for(problem: Problem, certificate: Problem) -> bool:
+    """Return whether the check of a client host only says that this certificate or trust anchor has expired."""
+    expired_at = certificate.measurement.timestamp
+    if expired_at is None:
+        return False
+    if certificate.about.startswith(CertificateKind.ANCHOR):
+        return ANCHOR_EXPIRED.format(expired_at) in problem.says
+    return problem.about == certificate.about and CERTIFICATE_EXPIRED.format(expired_at) in problem.says
 
 
 def _is_check_cut_off(problem: Problem, blocked: Problem, facts: Facts) -> bool:
