@@ -1,6 +1,10 @@
-"""`python -m hsmctl.lab COMMAND --home FOLDER`: the lab's program, which `hsmctl lab` runs.
+"""The command line of the lab (the local CloudHSM emulator): `python -m hsmctl.lab COMMAND --home FOLDER`.
 
-Prints one JSON object: the answer, or `{"error": {"what", "why", "hint", "exit_code"}}` with the error's exit code.
+`hsmctl lab` runs this program and parses its output. `serve` turns the process into the supervisor, the daemon that
+runs the emulated AWS and the HSMs; the other commands are implemented in `commands.py`.
+
+A command that has a result prints it as one JSON object (`logs` prints plain text). A command that fails prints
+`{"error": {"what", "why", "hint", "exit_code"}}` and exits with that code.
 """
 
 from __future__ import annotations
@@ -26,15 +30,15 @@ _COMMANDS = (
 )
 
 
-def main(words: list[str]) -> int:
-    """Run one command; returns its exit code."""
+def main(argv: list[str]) -> int:
+    """Run the command in `argv` and return its exit code."""
     keep_new_files_private()
-    arguments = _parser().parse_args(words)
+    arguments = _build_parser().parse_args(argv)
     lab = LabFolder(Path(arguments.home).absolute())
     try:
         _run(lab, arguments)
     except HsmctlError as error:
-        _answer({"error": error.describe()})
+        _print_json({"error": error.describe()})
         return int(error.exit_code)
     return 0
 
@@ -42,13 +46,13 @@ def main(words: list[str]) -> int:
 def _run(lab: LabFolder, arguments: argparse.Namespace) -> None:
     match arguments.command:
         case "start":
-            _answer(command.start(lab, _options(arguments)))
+            _print_json(command.start(lab, _options_from_arguments(arguments)))
         case "status":
-            _answer(command.status(lab))
+            _print_json(command.status(lab))
         case "activate":
             command.activate(lab, arguments.cluster_id)
         case "seed":
-            _answer(command.seed(lab, arguments.hsm_id, arguments.count))
+            _print_json(command.seed(lab, arguments.hsm_id, arguments.count))
         case "equip":
             command.equip(lab, arguments.cluster_id)
         case "harden":
@@ -60,54 +64,54 @@ def _run(lab: LabFolder, arguments: argparse.Namespace) -> None:
         case "reset":
             command.reset(lab)
         case "logs":
-            _copy_log(lab)
+            _print_log(lab)
         case "fault":
-            _answer(_fault(lab, arguments))
+            _print_json(_run_fault_command(lab, arguments))
         case "clone-for":
-            _answer(command.clone_for(lab, arguments.name, arguments.out, json.load(sys.stdin)))
+            _print_json(command.clone_for(lab, arguments.name, arguments.out, json.load(sys.stdin)))
         case "context":
-            _answer(command.context(lab, arguments.name))
+            _print_json(command.context(lab, arguments.name))
         case "serve":
-            _serve(lab, _options(arguments))
+            _serve(lab, _options_from_arguments(arguments))
 
 
-def _parser() -> argparse.ArgumentParser:
+def _build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m hsmctl.lab", description="The lab's own commands.")
     commands = parser.add_subparsers(dest="command", required=True)
     for name in _COMMANDS:
-        each = commands.add_parser(name)
-        each.add_argument("--home", required=True, help="the lab's folder")
+        subparser = commands.add_parser(name)
+        subparser.add_argument("--home", required=True, help="the lab's folder")
         if name in ("start", "serve"):
-            each.add_argument("--hsms", type=int, required=True)
-            each.add_argument("--zones", type=int, required=True)
-            each.add_argument("--hsm-type", required=True)
-            each.add_argument("--delay", type=float, required=True)
-            each.add_argument("--seed-keys", type=int, required=True)
-            each.add_argument("--network", required=True)
-            each.add_argument("--mode", choices=("FIPS", "NON_FIPS"), default="FIPS")
-            each.add_argument("--clients", type=int, default=1)
-            each.add_argument("--closed-groups", choices=("True", "False"), default="False")
-            each.add_argument("--key-changes", type=int, default=0)
-            each.add_argument("--copy-time", type=float, default=0.0)
-            each.add_argument("--history", choices=("True", "False"), default="False")
+            subparser.add_argument("--hsms", type=int, required=True)
+            subparser.add_argument("--zones", type=int, required=True)
+            subparser.add_argument("--hsm-type", required=True)
+            subparser.add_argument("--delay", type=float, required=True)
+            subparser.add_argument("--seed-keys", type=int, required=True)
+            subparser.add_argument("--network", required=True)
+            subparser.add_argument("--mode", choices=("FIPS", "NON_FIPS"), default="FIPS")
+            subparser.add_argument("--clients", type=int, default=1)
+            subparser.add_argument("--closed-groups", choices=("True", "False"), default="False")
+            subparser.add_argument("--key-changes", type=int, default=0)
+            subparser.add_argument("--copy-time", type=float, default=0.0)
+            subparser.add_argument("--history", choices=("True", "False"), default="False")
         if name in ("activate", "equip", "harden"):
-            each.add_argument("cluster_id")
+            subparser.add_argument("cluster_id")
         if name == "slow":
-            each.add_argument("factor", type=float)
+            subparser.add_argument("factor", type=float)
         if name == "seed":
-            each.add_argument("hsm_id")
-            each.add_argument("count", type=int)
+            subparser.add_argument("hsm_id")
+            subparser.add_argument("count", type=int)
         if name in ("clone-for", "context"):
-            each.add_argument("name")
+            subparser.add_argument("name")
         if name == "clone-for":
-            each.add_argument("--out")
+            subparser.add_argument("--out")
         if name == "fault":
-            _add_fault_verbs(each)
+            _add_fault_verbs(subparser)
     return parser
 
 
-def _add_fault_verbs(fault: argparse.ArgumentParser) -> None:
-    verbs = fault.add_subparsers(dest="verb", required=True)
+def _add_fault_verbs(fault_parser: argparse.ArgumentParser) -> None:
+    verbs = fault_parser.add_subparsers(dest="verb", required=True)
     verbs.add_parser("list")
     inject = verbs.add_parser("inject")
     inject.add_argument("name")
@@ -120,18 +124,18 @@ def _add_fault_verbs(fault: argparse.ArgumentParser) -> None:
     one_or_all.add_argument("--all", action="store_true")
 
 
-def _fault(lab: LabFolder, arguments: argparse.Namespace) -> Mapping[str, object]:
+def _run_fault_command(lab: LabFolder, arguments: argparse.Namespace) -> Mapping[str, object]:
     match arguments.verb:
         case "list":
             return command.faults(lab)
         case "inject":
-            about = {parameter: getattr(arguments, parameter) for parameter in Parameter}
-            return command.inject(lab, new_fault(arguments.name, **about), arguments.heal)
+            parameters = {parameter: getattr(arguments, parameter) for parameter in Parameter}
+            return command.inject(lab, new_fault(arguments.name, **parameters), arguments.heal)
         case _:
             return command.clear(lab, arguments.fault_id)
 
 
-def _options(arguments: argparse.Namespace) -> Options:
+def _options_from_arguments(arguments: argparse.Namespace) -> Options:
     return Options(
         hsms=arguments.hsms,
         zones=arguments.zones,
@@ -149,29 +153,29 @@ def _options(arguments: argparse.Namespace) -> Options:
 
 
 def _serve(lab: LabFolder, options: Options) -> None:
-    """Run the supervisor; it prints one line when the lab is ready, then only writes to the log."""
+    """Run the supervisor, which prints one line when the lab is ready and then writes only to the log."""
     import logging
 
     from hsmctl.lab.supervisor import run
 
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # this process holds passwords
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s", level=logging.INFO)
-    run(lab, options, _announce)
+    run(lab, options, _announce_ready)
 
 
-def _announce() -> None:
-    """Tell the starting command that the lab is ready; standard output goes to the log from then on."""
-    _answer({"up": True})
+def _announce_ready() -> None:
+    """Tell the `start` command that the lab is ready, then redirect standard output to the log."""
+    _print_json({"up": True})
     os.dup2(2, 1)
 
 
-def _copy_log(lab: LabFolder) -> None:
+def _print_log(lab: LabFolder) -> None:
     if lab.log.exists():
         with lab.log.open("rb") as log:
             shutil.copyfileobj(log, sys.stdout.buffer)
 
 
-def _answer(answer: Mapping[str, object]) -> None:
+def _print_json(answer: Mapping[str, object]) -> None:
     sys.stdout.write(json.dumps(answer) + "\n")
     sys.stdout.flush()
 

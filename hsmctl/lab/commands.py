@@ -1,6 +1,8 @@
-"""The commands of the lab's program: start, status, activate, faults, stop, reset.
+"""The commands of `python -m hsmctl.lab`, which start, inspect, change and stop the local CloudHSM emulator.
 
-Each runs in its own short process and calls the supervisor over HTTP. No heavy imports here, to keep the commands fast.
+Each command runs in a short-lived process, and `__main__.py` prints its result as JSON. Most only forward a request
+over HTTP to the supervisor, the daemon that runs the emulated AWS and one process ("node") for each HSM. Heavy modules
+are imported inside the functions that need them, to keep the commands fast.
 """
 
 from __future__ import annotations
@@ -34,11 +36,11 @@ from hsmctl.lab.supervisor_client import SupervisorClient, find
 
 _START_SECONDS = 120.0
 _STOP_SECONDS = 15.0
-_DELETED_AT_ONCE = 8
-"""Folders of HSMs that are deleted in parallel: most of that time is spent waiting for the disk."""
-_BROKEN = {"dead", "unresponsive"}
-_GIVEN_BY_THE_LAB = ("fault_id", "since", "heals")
-"""Fields that a fault gets when it is injected."""
+_PARALLEL_DELETIONS = 8
+"""How many HSM folders are deleted in parallel. Deleting mostly waits for the disk."""
+_BROKEN_STATES = {"dead", "unresponsive"}
+_FIELDS_SET_ON_INJECTION = ("fault_id", "since", "heals")
+"""The fields of a fault that the supervisor fills in, so they are left out of the request."""
 
 
 def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
@@ -58,14 +60,14 @@ def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
         check_available()
     lab.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     with exclusive_lock(lab.start_lock):
-        if known := LabConfiguration.read(lab):
-            known.check(options)
+        if configuration := LabConfiguration.read(lab):
+            configuration.check(options)
         if outdated_lab_error(lab.path):
             stop(lab)
-        if running := find(lab):
-            running.call("repair")
+        if supervisor := find(lab):
+            supervisor.call("repair")
         else:
-            _launch(lab, options)
+            _launch_supervisor(lab, options)
     return status(lab)
 
 
@@ -89,43 +91,41 @@ def check_machine() -> None:
 
 
 def status(lab: LabFolder) -> Mapping[str, Any]:
-    """The state of the lab, from its supervisor or, if that is not running, from its folder; changes nothing.
+    """Return the state of the lab, from its supervisor or, if that is not running, from its folder.
 
-    Raises:
-        Conflict: the lab is stored in a newer format.
+    Changes nothing. Raises Conflict if the lab is stored in a newer format.
     """
     configuration = LabConfiguration.read(lab)
-    running = find(lab)
-    said = running.call("status") if running else {}
-    nodes = [_with_memory(node) for node in said["nodes"]] if running else _stopped_nodes(lab)
-    hosts = said.get("client_hosts") or _stopped_hosts(lab, configuration)
-    if "client_host" in said:  # the supervisor was started by an earlier release
-        hosts = [{**hosts[0], **said["client_host"]}]
-    is_broken = any(part["state"] in _BROKEN for part in (*nodes, *hosts))
+    supervisor = find(lab)
+    supervisor_status = supervisor.call("status") if supervisor else {}
+    nodes = [_add_memory_use(node) for node in supervisor_status["nodes"]] if supervisor else _stopped_nodes(lab)
+    hosts = supervisor_status.get("client_hosts") or _stopped_hosts(lab, configuration)
+    if "client_host" in supervisor_status:  # the supervisor was started by an earlier release
+        hosts = [{**hosts[0], **supervisor_status["client_host"]}]
+    is_broken = any(part["state"] in _BROKEN_STATES for part in (*nodes, *hosts))
     return {
-        "running": running is not None,
-        "healthy": running is not None and not is_broken and not outdated_lab_error(lab.path),
+        "running": supervisor is not None,
+        "healthy": supervisor is not None and not is_broken and not outdated_lab_error(lab.path),
         "folder": str(lab.path),
-        "endpoint_url": configuration.endpoint_url if configuration and running else None,
-        "env": dict(environment(lab, configuration)) if configuration and running else {},
+        "endpoint_url": configuration.endpoint_url if configuration and supervisor else None,
+        "env": dict(environment(lab, configuration)) if configuration and supervisor else {},
         "clusters": sorted({node["cluster_id"] for node in nodes}),
         "nodes": nodes,
         "options": asdict(configuration.options) if configuration else None,
-        "pid": running.pid if running else None,
+        "pid": supervisor.pid if supervisor else None,
         "subnets": dict(configuration.subnets) if configuration else None,
         "client_host": hosts[0] if hosts else None,
         "client_hosts": hosts,
-        "faults": _faults(lab),
-        "seconds_behind": said.get("seconds_behind", 0.0),
+        "faults": _describe_active_faults(lab),
+        "seconds_behind": supervisor_status.get("seconds_behind", 0.0),
         "slow_factor": SlowProfile.read(lab.aws).factor,
     }
 
 
 def context(lab: LabFolder, name: str) -> Mapping[str, Any]:
-    """An ordinary context for the running lab and its AWS profile, both with this name.
+    """Return the text of an hsmctl context that uses the running lab like real AWS, and of its AWS profile.
 
-    Raises:
-        Conflict: the lab is not running.
+    Both are called `name`. Raises Conflict if the lab is not running.
     """
     configuration = LabConfiguration.read(lab)
     if configuration is None or find(lab) is None:
@@ -143,16 +143,15 @@ def activate(lab: LabFolder, cluster_id: str) -> None:
     Raises:
         Conflict: the lab is not running, or the cluster is not INITIALIZED.
     """
-    _supervisor(lab).call("activate", cluster_id=cluster_id)
+    _require_supervisor(lab).call("activate", cluster_id=cluster_id)
 
 
 def seed(lab: LabFolder, hsm_id: str, count: int) -> Mapping[str, Any]:
-    """Create the missing seed keys on an HSM; returns how many were `made`.
+    """Create those of the first `count` sample keys that an HSM lacks, and return `{"made": NUMBER}`.
 
-    Raises:
-        HsmctlError: the lab is not running, or the HSM cannot store them.
+    Raises HsmctlError if the lab is not running, or the HSM cannot store the keys.
     """
-    return _supervisor(lab).call("seed", hsm_id=hsm_id, count=count)
+    return _require_supervisor(lab).call("seed", hsm_id=hsm_id, count=count)
 
 
 def equip(lab: LabFolder, cluster_id: str) -> None:
@@ -161,7 +160,7 @@ def equip(lab: LabFolder, cluster_id: str) -> None:
     Raises:
         Conflict: the lab is not running.
     """
-    _supervisor(lab).call("equip", cluster_id=cluster_id)
+    _require_supervisor(lab).call("equip", cluster_id=cluster_id)
 
 
 def harden(lab: LabFolder, cluster_id: str) -> None:
@@ -170,7 +169,7 @@ def harden(lab: LabFolder, cluster_id: str) -> None:
     Raises:
         Conflict: the lab is not running, or cannot log in as the cluster's admin.
     """
-    _supervisor(lab).call("harden", cluster_id=cluster_id)
+    _require_supervisor(lab).call("harden", cluster_id=cluster_id)
 
 
 def slow_down(lab: LabFolder, factor: float) -> None:
@@ -179,28 +178,30 @@ def slow_down(lab: LabFolder, factor: float) -> None:
     Raises:
         Conflict: the lab is not running.
     """
-    _supervisor(lab).call("slow", factor=factor)
+    _require_supervisor(lab).call("slow", factor=factor)
 
 
 def faults(lab: LabFolder) -> Mapping[str, Any]:
-    """All kinds of fault, and the active faults; if the lab is stopped, those that are active after its start."""
+    """Return all kinds of fault and the active faults. A stopped lab lists the faults that it will start with."""
     return {
         "kinds": [
             {"name": kind.name, "family": kind.family, "takes": kind.takes, "lasts": kind.lasts, "says": kind.says}
             for kind in KINDS.values()
         ],
-        "faults": _faults(lab),
+        "faults": _describe_active_faults(lab),
     }
 
 
 def inject(lab: LabFolder, fault: Fault, heal: float | None) -> Mapping[str, Any]:
-    """Inject a fault; returns it with its id.
+    """Inject a fault and return it with its id.
 
-    Raises:
-        HsmctlError: the lab is not running, or the fault is not possible in its current state.
+    Raises HsmctlError if the lab is not running, or the fault is not possible in the lab's current state.
+
+    Args:
+        heal: Seconds after which the fault clears automatically; None keeps it until it is cleared.
     """
-    wanted = {name: value for name, value in fault.described().items() if name not in _GIVEN_BY_THE_LAB}
-    return _supervisor(lab).call("inject", **wanted, heal=heal)
+    fault_fields = {name: value for name, value in fault.described().items() if name not in _FIELDS_SET_ON_INJECTION}
+    return _require_supervisor(lab).call("inject", **fault_fields, heal=heal)
 
 
 def clear(lab: LabFolder, fault_id: str | None) -> Mapping[str, Any]:
@@ -209,24 +210,29 @@ def clear(lab: LabFolder, fault_id: str | None) -> Mapping[str, Any]:
     Raises:
         HsmctlError: the lab is not running, the fault is unknown, or it cannot be cleared now.
     """
-    return _supervisor(lab).call("clear", fault_id=fault_id)
+    return _require_supervisor(lab).call("clear", fault_id=fault_id)
 
 
 def clone_for(lab: LabFolder, name: str, out: str | None, user: Mapping[str, str]) -> Mapping[str, Any]:
-    """Copy the lab's keys for another program; returns the variables it needs. `user` has owner, cluster_id and pin.
+    """Copy a crypto user's keys into a SoftHSM token for another program, such as nginx.
 
-    Raises:
-        HsmctlError: the lab is not running, or the copy failed.
+    Returns the copy's name and folder, and the environment variables that the program needs. Raises HsmctlError if the
+    lab is not running, or the copy failed.
+
+    Args:
+        name: The name of the copy, which is also the label of its token.
+        out: The folder for the copy; None puts it in the lab's folder.
+        user: The `owner` (the program's Unix account), and the `cluster_id` and `pin` of the crypto user.
     """
-    return _supervisor(lab).call("clone_for", name=name, out=out, user=user)
+    return _require_supervisor(lab).call("clone_for", name=name, out=out, user=user)
 
 
 def stop(lab: LabFolder) -> None:
     """Stop every process of the lab and keep its state; a lab that is not running is no error."""
     if not lab.path.exists():
         return
-    if running := find(lab):
-        running.call("stop")
+    if supervisor := find(lab):
+        supervisor.call("stop")
         wait_free(lab.lock, _STOP_SECONDS)
     for lock in (lab.lock, *(NodeFolder(path).lock for path in lab.nodes.glob("*"))):
         end_owner(lock)
@@ -236,16 +242,15 @@ def stop(lab: LabFolder) -> None:
 
 
 def reset(lab: LabFolder) -> None:
-    """Stop the lab and delete its files, and its folder if that is empty then.
+    """Stop the lab and delete its files. Its folder is deleted too, unless other files are in it.
 
-    Raises:
-        Unreachable: a process does not end.
+    Raises Unreachable if a process does not end.
     """
     from hsmctl.lab.hsm.program_clone import ProgramClones
 
     stop(lab)
     ProgramClones(lab).remove_all()
-    with ThreadPoolExecutor(_DELETED_AT_ONCE) as pool:
+    with ThreadPoolExecutor(_PARALLEL_DELETIONS) as pool:
         list(pool.map(shutil.rmtree, lab.nodes.glob("*/tokens")))
     for path in lab.everything():
         if path.is_dir():
@@ -256,43 +261,43 @@ def reset(lab: LabFolder) -> None:
         lab.path.rmdir()
 
 
-def _launch(lab: LabFolder, options: Options) -> None:
+def _launch_supervisor(lab: LabFolder, options: Options) -> None:
     """Start the supervisor in a new process session, and wait until it reports that the lab is ready."""
-    words = [f"--{name.replace('_', '-')}={value}" for name, value in asdict(options).items()]
+    option_arguments = [f"--{name.replace('_', '-')}={value}" for name, value in asdict(options).items()]
     with lab.log.open("ab") as log:
         supervisor = subprocess.Popen(  # noqa: S603 - our own program
-            [sys.executable, "-P", "-m", "hsmctl.lab", "serve", "--home", str(lab.path), *words],
+            [sys.executable, "-P", "-m", "hsmctl.lab", "serve", "--home", str(lab.path), *option_arguments],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=log,
             start_new_session=True,
         )
-    first = _first_line(supervisor)
-    if not first:
+    first_line = _read_first_line(supervisor)
+    if not first_line:
         why = f"no answer from the supervisor (pid {supervisor.pid}, exit code {supervisor.poll()})"
         raise Unreachable("the lab did not start", why, "hsmctl lab logs")
-    said = json.loads(first)
-    if "error" in said:
-        raise described(said["error"])
+    startup_report = json.loads(first_line)
+    if "error" in startup_report:
+        raise described(startup_report["error"])
 
 
-def _first_line(supervisor: subprocess.Popen[bytes]) -> bytes:
-    """The first line of the supervisor's output; empty if it ends or takes too long."""
+def _read_first_line(supervisor: subprocess.Popen[bytes]) -> bytes:
+    """Return the first line of the supervisor's output; empty if the supervisor exits or times out first."""
     if supervisor.stdout is None:
         raise AssertionError("the supervisor was started without a pipe")
-    with supervisor.stdout as answers:
-        readable, _, _ = select.select([answers], [], [], _START_SECONDS)
+    with supervisor.stdout as output:
+        readable, _, _ = select.select([output], [], [], _START_SECONDS)
         if readable:
-            return answers.readline()
+            return output.readline()
         return b""
 
 
-def _with_memory(node: Mapping[str, Any]) -> dict[str, Any]:
-    """The node's status with the proportional set size of its process, in KiB."""
-    return {**node, "pss_kib": _pss_kib(node["pid"]) if node["pid"] else None}
+def _add_memory_use(node: Mapping[str, Any]) -> dict[str, Any]:
+    """Return an HSM's status with `pss_kib` added, the proportional set size of its process in KiB."""
+    return {**node, "pss_kib": _read_pss_kib(node["pid"]) if node["pid"] else None}
 
 
-def _pss_kib(pid: int) -> int | None:
+def _read_pss_kib(pid: int) -> int | None:
     try:
         text = Path(f"/proc/{pid}/smaps_rollup").read_text()
     except OSError:
@@ -304,17 +309,17 @@ def _pss_kib(pid: int) -> int | None:
 
 
 def _stopped_nodes(lab: LabFolder) -> list[dict[str, Any]]:
-    """The status of the HSMs of a stopped lab."""
+    """Return the status of each HSM of a stopped lab, read from its folder."""
     from hsmctl.lab.hsm.managed_hsm import ManagedHsm
     from hsmctl.lab.hsm.record import NodeRecord
 
-    active = ActiveFaults(lab.faults)
-    found = []
+    active_faults = ActiveFaults(lab.faults)
+    nodes = []
     for path in sorted(lab.nodes.glob("*/node.json")):
         hsm = ManagedHsm(NodeRecord.read(NodeFolder(path.parent)).place, NodeFolder(path.parent))
-        about = [fault.name for fault in active.all() if hsm.place.hsm_id in fault.hsms]
-        found.append({**hsm.described(ProcessState.STOPPED), "pss_kib": None, "waiting": 0, "faults": about})
-    return found
+        fault_names = [fault.name for fault in active_faults.all() if hsm.place.hsm_id in fault.hsms]
+        nodes.append({**hsm.described(ProcessState.STOPPED), "pss_kib": None, "waiting": 0, "faults": fault_names})
+    return nodes
 
 
 def _stopped_hosts(lab: LabFolder, configuration: LabConfiguration | None) -> list[dict[str, Any]]:
@@ -323,16 +328,16 @@ def _stopped_hosts(lab: LabFolder, configuration: LabConfiguration | None) -> li
     return [{**host.described(), "state": "stopped"} for host in client_hosts(lab, configuration.network_plan)]
 
 
-def _faults(lab: LabFolder) -> list[dict[str, Any]]:
-    """The active faults, or those that are active after the next start, oldest first."""
+def _describe_active_faults(lab: LabFolder) -> list[dict[str, Any]]:
+    """Return the active faults from the lab's folder, oldest first. They outlast a restart of the lab."""
     return [fault.described() for fault in ActiveFaults(lab.faults).all()]
 
 
-def _supervisor(lab: LabFolder) -> SupervisorClient:
-    """The client of the running supervisor."""
-    running = find(lab)
-    if running is None:
+def _require_supervisor(lab: LabFolder) -> SupervisorClient:
+    """Return a client of the supervisor; raise an error if none runs or another hsmctl version started it."""
+    supervisor = find(lab)
+    if supervisor is None:
         raise Conflict("the lab is not running", "this command needs its HSMs", "hsmctl lab up")
     if outdated := outdated_lab_error(lab.path):
         raise outdated
-    return running
+    return supervisor

@@ -1,4 +1,9 @@
-"""What points hsmctl and AWS clients at the lab: its own context, an ordinary one, a profile, and variables."""
+"""Writes the settings that point hsmctl and AWS clients at the lab (the local CloudHSM emulator).
+
+A context is a named set of hsmctl settings, in TOML. The lab's own context, which `--lab` selects, is rewritten at each
+start. An "ordinary" context is printed by `lab context`: it goes through an AWS profile, so that hsmctl treats the lab
+like real AWS. Other AWS clients can use that profile, or the environment variables of `lab env`.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +20,10 @@ from hsmctl.lab.slow_profile import CREDENTIAL_HELPER_SECONDS, SlowProfile
 CRYPTO_USER = "ops_cu"
 """The crypto user of every lab cluster; its password is in the lab's secrets folder."""
 OTHER_USER = "batch_cu"
-"""The second crypto user of a lab with applications; only the contexts of the demo have its password."""
+"""The second crypto user of a lab with applications. Only the contexts of a `--demo` lab have its password."""
 HARDENED_ADMINS = ("admin", "alice", "bob")
-"""The admins of a hardened lab; each has MFA and approves."""
-_ROOTS = ("aws-root.pem", "manufacturer-root.pem")
+"""The admins that `lab up --hardened` sets up; each has MFA and is registered for quorum approval."""
+_HARDWARE_ROOT_FILES = ("aws-root.pem", "manufacturer-root.pem")
 _CREDENTIALS_FILE = "aws_credentials.json"
 
 
@@ -37,7 +42,7 @@ def write_context(lab: LabFolder, configuration: LabConfiguration, hosts: Sequen
         "user": CRYPTO_USER,
         "customer_ca": "ca/customer-ca.pem",
         "ssh_config": "client/ssh_config",
-        "hardware_roots": [f"pki/{name}" for name in _ROOTS],
+        "hardware_roots": [f"pki/{name}" for name in _HARDWARE_ROOT_FILES],
     }
     if configuration.options.closed_groups:
         values["closed_groups"] = True
@@ -45,20 +50,20 @@ def write_context(lab: LabFolder, configuration: LabConfiguration, hosts: Sequen
         values["workload"] = True
     lines = [
         "# Written by the lab each time it starts.",
-        *_table("[context.lab]", values),
+        *_toml_table("[context.lab]", values),
         f'password = {{ file = "secrets/{CRYPTO_USER}" }}',
-        *(f'passwords.{user} = {{ file = "secrets/{user}" }}' for user in _other_users(configuration)),
+        *(f'passwords.{user} = {{ file = "secrets/{user}" }}' for user in _extra_crypto_users(configuration)),
         *_admin_settings(lab, HARDENED_ADMINS),
         "",
-        *_table("[context.lab.subnets]", configuration.subnets),
+        *_toml_table("[context.lab.subnets]", configuration.subnets),
     ]
-    for client in (*map(_client, hosts), _local_client(hosts[0])):
-        lines += ["", *_table("[[context.lab.clients]]", client)]
+    for client in (*map(_client_settings, hosts), _local_client_settings(hosts[0])):
+        lines += ["", *_toml_table("[[context.lab.clients]]", client)]
     write_private(lab.context, "\n".join([*lines, ""]).encode())
 
 
 def ordinary_context(lab: LabFolder, configuration: LabConfiguration, name: str) -> str:
-    """The TOML of a context that uses the lab as it would use AWS, with the AWS profile of the same name."""
+    """Return the TOML of a context that uses the lab like real AWS, through the AWS profile `name`."""
     hosts = client_hosts(lab, configuration.network_plan)
     values = {
         "emulator": True,
@@ -66,26 +71,26 @@ def ordinary_context(lab: LabFolder, configuration: LabConfiguration, name: str)
         "region": REGION,
         "endpoint_url": configuration.endpoint_url,
         "account_id": configuration.account_id,
-        "hardware_roots": [str(lab.pki / root) for root in _ROOTS],
+        "hardware_roots": [str(lab.pki / root) for root in _HARDWARE_ROOT_FILES],
         "customer_ca": str(lab.ca / "customer-ca.pem"),
         "user": CRYPTO_USER,
     }
-    clients = [_client(host) for host in hosts]
+    clients = [_client_settings(host) for host in hosts]
     if available():
         values["ssh_config"] = str(lab.ssh_config)
     else:
-        clients.append(_local_client(hosts[0]))
-    other_users = ("admin", *_other_users(configuration))
+        clients.append(_local_client_settings(hosts[0]))
+    other_users = ("admin", *_extra_crypto_users(configuration))
     lines = [
-        *_table(f"[context.{name}]", values),
-        f"password = {{ file = {_toml(str(lab.secret(CRYPTO_USER)))} }}",
-        *(f"passwords.{user} = {{ file = {_toml(str(lab.secret(user)))} }}" for user in other_users),
+        *_toml_table(f"[context.{name}]", values),
+        f"password = {{ file = {_toml_value(str(lab.secret(CRYPTO_USER)))} }}",
+        *(f"passwords.{user} = {{ file = {_toml_value(str(lab.secret(user)))} }}" for user in other_users),
         *_admin_settings(lab, HARDENED_ADMINS[1:]),
         "",
-        *_table(f"[context.{name}.subnets]", configuration.subnets),
+        *_toml_table(f"[context.{name}.subnets]", configuration.subnets),
     ]
     for client in clients:
-        lines += ["", *_table(f"[[context.{name}.clients]]", client)]
+        lines += ["", *_toml_table(f"[[context.{name}.clients]]", client)]
     return "\n".join([*lines, ""])
 
 
@@ -118,7 +123,7 @@ def write_credential_helper(lab: LabFolder) -> Path:
 
 
 def admin_key_file(lab: LabFolder, admin: str) -> Path:
-    """Return the file with the key of a hardened lab's admin, for MFA and approvals."""
+    """Return the file with the private key that an admin of a hardened lab uses for MFA and approvals."""
     return lab.secret(f"{admin}.pem")
 
 
@@ -128,46 +133,59 @@ def is_hardened(lab: LabFolder) -> bool:
 
 
 def _admin_settings(lab: LabFolder, admins_without_password: Sequence[str]) -> list[str]:
-    """Return the lines with the key of each admin of a hardened lab, and with the passwords that a context lacks."""
+    """Return the TOML lines that name the admins' key and password files; none unless the lab is hardened.
+
+    Args:
+        admins_without_password: The admins whose password file the context does not name yet.
+    """
     if not is_hardened(lab):
         return []
     return [
-        *(f"passwords.{admin} = {{ file = {_toml(str(lab.secret(admin)))} }}" for admin in admins_without_password),
-        *(f"admin_keys.{admin} = {_toml(str(admin_key_file(lab, admin)))}" for admin in HARDENED_ADMINS),
+        *(
+            f"passwords.{admin} = {{ file = {_toml_value(str(lab.secret(admin)))} }}"
+            for admin in admins_without_password
+        ),
+        *(f"admin_keys.{admin} = {_toml_value(str(admin_key_file(lab, admin)))}" for admin in HARDENED_ADMINS),
     ]
 
 
-def _other_users(configuration: LabConfiguration) -> tuple[str, ...]:
-    """The further crypto users whose passwords a context has. The demo covers all keys; a busy lab shows a gap."""
+def _extra_crypto_users(configuration: LabConfiguration) -> tuple[str, ...]:
+    """Return the crypto users besides `CRYPTO_USER` whose passwords a context includes.
+
+    A `--demo` lab includes the second user, so that checks cover all keys. A lab with only `--workload` leaves the user
+    out, to show how checks report keys that they cannot see.
+    """
     options = configuration.options
     if options.history and options.key_changes:
         return (OTHER_USER,)
     return ()
 
 
-def _client(host: EmulatedHost) -> Mapping[str, str]:
+def _client_settings(host: EmulatedHost) -> Mapping[str, str]:
+    """Return the context's entry for a client host; it has an SSH host only if this machine has sshd."""
     ssh = {"host": host.name} if available() else {}
-    return {"name": host.name, **ssh, "source": host.plan.client_name, **_software(host)}
+    return {"name": host.name, **ssh, "source": host.plan.client_name, **_software_paths(host)}
 
 
-def _local_client(host: EmulatedHost) -> Mapping[str, str]:
-    return {"name": "local", **_software(host)}
+def _local_client_settings(host: EmulatedHost) -> Mapping[str, str]:
+    """Return the context's entry that runs a client host's software directly on this machine."""
+    return {"name": "local", **_software_paths(host)}
 
 
-def _software(host: EmulatedHost) -> Mapping[str, str]:
+def _software_paths(host: EmulatedHost) -> Mapping[str, str]:
     return {"cli": str(host.installation.bin / "cloudhsm-cli"), "config_folder": str(host.installation.etc)}
 
 
-def _table(head: str, values: Mapping[str, object]) -> list[str]:
-    return [head, *(f"{key} = {_toml(value)}" for key, value in values.items())]
+def _toml_table(header: str, values: Mapping[str, object]) -> list[str]:
+    return [header, *(f"{key} = {_toml_value(value)}" for key, value in values.items())]
 
 
-def _toml(value: object) -> str:
+def _toml_value(value: object) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
 def environment(lab: LabFolder, configuration: LabConfiguration) -> Mapping[str, str]:
-    """The environment variables that make AWS clients and hsmctl use the lab."""
+    """Return the environment variables that make AWS clients and hsmctl use the lab."""
     return {
         "AWS_ENDPOINT_URL": configuration.endpoint_url,
         "AWS_REGION": REGION,

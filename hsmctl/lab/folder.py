@@ -1,4 +1,9 @@
-"""The paths of all files in a lab's folder, and how files are written."""
+"""The layout of the folder in which a lab (a local CloudHSM emulator) keeps all its state.
+
+`LabFolder` names the paths of the whole lab, and `NodeFolder` those of one emulated HSM (a "node"). They are shared by
+the lab's commands, its daemon (the supervisor) and the HSM processes. Clients reach an HSM through two nested TLS
+layers, "outer" and "inner". A fault is a failure that was injected on purpose with `lab fault inject`.
+"""
 
 from __future__ import annotations
 
@@ -8,12 +13,12 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-_MODE = 0o600
+_FILE_MODE = 0o600
 
 
 @dataclass(frozen=True, slots=True)
 class NodeFolder:
-    """The folder of one HSM; while it runs, only its own process opens `tokens` with SoftHSM."""
+    """The folder of one HSM. While the HSM runs, only its own process opens `tokens` with SoftHSM."""
 
     path: Path
 
@@ -34,7 +39,7 @@ class NodeFolder:
 
     @property
     def quarantine(self) -> Path:
-        """Return the folder with incomplete objects that were put aside."""
+        """Return the folder for incomplete objects that a killed HSM process left behind."""
         return self.path / "quarantine"
 
     @property
@@ -44,7 +49,7 @@ class NodeFolder:
 
     @property
     def held(self) -> Path:
-        """Return the path of the originals of objects that key faults change, in a folder for each token."""
+        """Return the folder with the originals of the objects that key faults have changed, by token."""
         return self.path / "held"
 
     @property
@@ -74,27 +79,30 @@ class NodeFolder:
 
     @property
     def false_certificate(self) -> Path:
-        """Return the file with the key and false certificate of the inner TLS layer, while a fault requires it."""
+        """Return the file with the invalid inner TLS certificate and its key; only a fault creates it."""
         return self.path / "tls" / "false.pem"
 
     @property
     def pin(self) -> Path:
-        """Return the path of the PIN, in the folder of a key copy for another program."""
+        """Return the PIN file. Only a folder that `lab clone-for` made for another program has one."""
         return self.path / "pin"
 
     @property
     def removing(self) -> Path:
-        """Return the file that exists from the deletion of the HSM until its folder is moved away."""
+        """Return the marker file that exists from the deletion of the HSM until its folder is moved away."""
         return self.path / "removing"
 
     @property
     def foreign_certificate(self) -> Path:
-        """Return the file with the key and false certificate of the outer TLS layer, while a fault requires it."""
+        """Return the file with a proxy's outer TLS certificate and its key; only a fault creates it."""
         return self.path / "tls" / "foreign.pem"
 
     @property
     def closed(self) -> Path:
-        """Return the file that exists while the network blocks clients: empty for all, else with their names."""
+        """Return the file that names the client hosts that the network blocks.
+
+        An empty file blocks all of them, and a missing file none.
+        """
         return self.path / "closed"
 
     def configure(self) -> None:
@@ -105,7 +113,7 @@ class NodeFolder:
 
     @property
     def lock(self) -> Path:
-        """Return the file that the owner of the folder locks; it contains that process's id."""
+        """Return the lock file of the process that owns the folder; it contains that process's id."""
         return self.path / "lock"
 
 
@@ -137,27 +145,27 @@ class LabFolder:
 
     @property
     def aws(self) -> Path:
-        """Return the path of the emulated services' state."""
+        """Return the folder with the state of the emulated AWS services."""
         return self.path / "aws"
 
     @property
     def pki(self) -> Path:
-        """Return the path of the AWS and manufacturer roots and the hardware keys."""
+        """Return the folder with the emulated root CAs of AWS and the HSM manufacturer, and their keys."""
         return self.path / "pki"
 
     @property
     def ca(self) -> Path:
-        """Return the path of the customer CA, created by hsmctl."""
+        """Return the folder of the customer CA, which hsmctl creates."""
         return self.path / "ca"
 
     @property
     def context(self) -> Path:
-        """Return the path of the lab as a context of hsmctl's settings."""
+        """Return the file with the settings that `hsmctl --lab` uses."""
         return self.path / "context.toml"
 
     @property
     def nodes(self) -> Path:
-        """Return the path of the HSMs' folders."""
+        """Return the folder that has a subfolder for each HSM."""
         return self.path / "nodes"
 
     @property
@@ -172,17 +180,20 @@ class LabFolder:
 
     @property
     def removed(self) -> Path:
-        """Return the path of the folders of deleted HSMs."""
+        """Return the folder to which the folders of deleted HSMs are moved."""
         return self.path / "removed"
 
     @property
     def backups(self) -> Path:
-        """Return the path of the contents of the emulated backups, one folder each."""
+        """Return the folder that has a subfolder with the contents of each emulated backup."""
         return self.path / "backups"
 
     @property
     def history(self) -> Path:
-        """Return the path of the counts of the past, once a lab with a history has reached the present."""
+        """Return the file from which past metrics are computed.
+
+        It exists once a `--demo` lab has generated its day of history.
+        """
         return self.aws / "history.json"
 
     @property
@@ -192,12 +203,12 @@ class LabFolder:
 
     @property
     def client(self) -> Path:
-        """Return the path of the first client host's files."""
+        """Return the folder of the first client host."""
         return self.path / "client"
 
     @property
     def further_clients(self) -> Path:
-        """Return the path of the folders of the other client hosts, by name."""
+        """Return the folder that has a subfolder for each client host after the first, by name."""
         return self.path / "clients"
 
     @property
@@ -226,15 +237,15 @@ class LabFolder:
         return self.path / "secrets"
 
     def everything(self) -> tuple[Path, ...]:
-        """Return all files and folders that a lab creates; anything else in its folder is not deleted with it."""
+        """Return all files and folders that a lab creates. `lab reset` deletes only these."""
         files = (self.configuration, self.supervisor, self.lock, self.start_lock, self.log, self.context)
         folders = (self.aws, self.pki, self.ca, self.nodes, self.removed, self.backups, self.clones, self.client)
         return (*files, self.faults, *folders, self.further_clients, self.secrets)
 
     def node(self, hsm_id: str) -> NodeFolder:
         """Return the folder of an HSM, a deleted HSM, or a backup, which all have the same layout."""
-        kept = (folder / hsm_id for folder in (self.removed, self.backups))
-        return NodeFolder(next((path for path in kept if path.exists()), self.nodes / hsm_id))
+        archived_paths = (folder / hsm_id for folder in (self.removed, self.backups))
+        return NodeFolder(next((path for path in archived_paths if path.exists()), self.nodes / hsm_id))
 
     def secret(self, name: str) -> Path:
         """Return the file of a password or key."""
@@ -260,8 +271,8 @@ def keep_new_files_private() -> None:
 def write_private(path: Path, data: bytes) -> None:
     """Write a file atomically, readable only by its owner; creates a missing folder."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}.new")  # others may write it at the same time
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _MODE)
+    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}.new")  # unique: writers may be concurrent
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _FILE_MODE)
     with os.fdopen(descriptor, "wb") as stream:
         stream.write(data)
         stream.flush()

@@ -1,7 +1,8 @@
-"""Lock files that show which process owns a folder, and how to end that process.
+"""Lock files that show which process owns a folder of the lab, and a safe way to end that process.
 
-The file is locked with flock and contains pid and start time, which distinguishes a process from a later one with the
-same pid.
+The lab's daemon and each HSM process lock one such file with flock for as long as they live, and `lab down` uses the
+files to find and end them. A file contains the owner's pid and start time; the start time tells the owner from a later
+process with the same pid.
 """
 
 from __future__ import annotations
@@ -35,19 +36,18 @@ class AlreadyLocked(Exception):
 
 
 def lock_file(path: Path) -> int:
-    """Lock a file until this process ends; returns the descriptor.
+    """Lock a file until this process ends, write this process's id into it, and return the descriptor.
 
-    Raises:
-        AlreadyLocked: another process has locked it.
+    Raises AlreadyLocked if another process has locked the file.
     """
-    descriptor = _locked(path)
+    descriptor = _try_lock(path)
     os.ftruncate(descriptor, 0)
-    os.pwrite(descriptor, f"{os.getpid()} {_started(os.getpid())}".encode(), 0)
+    os.pwrite(descriptor, f"{os.getpid()} {_process_start_time(os.getpid())}".encode(), 0)
     return descriptor
 
 
 def still_owned(descriptor: int, path: Path) -> bool:
-    """Whether the file at this path is still the one that the descriptor has locked."""
+    """Return whether `path` is still the file that `descriptor` has locked, and was not deleted or replaced."""
     try:
         return os.path.samestat(os.fstat(descriptor), path.stat())
     except FileNotFoundError:
@@ -55,16 +55,16 @@ def still_owned(descriptor: int, path: Path) -> bool:
 
 
 def is_owned(path: Path) -> bool:
-    """Whether a process has locked the file."""
+    """Return whether a process has locked the file."""
     try:
-        os.close(_locked(path))
+        os.close(_try_lock(path))
     except AlreadyLocked:
         return True
     return False
 
 
 def wait_free(path: Path, seconds: float) -> bool:
-    """Wait until no process has locked the file; False after `seconds`."""
+    """Wait until no process has the file locked. Return False if it is still locked after `seconds`."""
     deadline = time.monotonic() + seconds
     while owned := is_owned(path):
         if time.monotonic() > deadline:
@@ -85,18 +85,21 @@ def exclusive_lock(path: Path) -> Iterator[None]:
 
 
 def end_owner(path: Path) -> Owner | None:
-    """End the process that has locked the file, with SIGCONT and SIGTERM, then SIGKILL; returns that process."""
+    """End the process that has locked the file, and return it; None if there is none or it is unknown.
+
+    The process gets SIGCONT, in case it is frozen, and SIGTERM. If it does not exit in time, it gets SIGKILL.
+    """
     try:
-        os.close(_locked(path))
-    except AlreadyLocked as owned:
-        if owned.owner:
-            _end_process(owned.owner, path)
-        return owned.owner
+        os.close(_try_lock(path))
+    except AlreadyLocked as error:
+        if error.owner:
+            _end_process(error.owner, path)
+        return error.owner
     return None
 
 
-def _locked(path: Path) -> int:
-    """Lock a file; returns the descriptor."""
+def _try_lock(path: Path) -> int:
+    """Lock a file without waiting and return the descriptor; raise AlreadyLocked if it is locked."""
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -107,8 +110,8 @@ def _locked(path: Path) -> int:
     return descriptor
 
 
-def _started(pid: int) -> int | None:
-    """The start time of a process, or None if it does not exist."""
+def _process_start_time(pid: int) -> int | None:
+    """Return the start time of a process in clock ticks since boot, or None if it does not exist."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except (FileNotFoundError, ProcessLookupError):
@@ -126,8 +129,8 @@ def _end_process(owner: Owner, lock: Path) -> None:
         wait_free(lock, _PATIENCE_SECONDS)
 
 
-def _send_signal(owner: Owner, number: int) -> None:
+def _send_signal(owner: Owner, signal_number: int) -> None:
     """Signal a process, but not a later one with the same pid. Some kernels and builds of Python have no pidfd."""
-    if _started(owner.pid) == owner.started:
+    if _process_start_time(owner.pid) == owner.started:
         with suppress(ProcessLookupError):
-            os.kill(owner.pid, number)
+            os.kill(owner.pid, signal_number)

@@ -1,6 +1,8 @@
-"""Gives the lab's cluster what the audit advises: admins with MFA, quorums of 2 of 3, mutual TLS, trusted keys.
+"""Implements `lab up --hardened`: gives the lab's emulated cluster the security settings that an audit expects.
 
-The keys and passwords of the admins are in the lab's secrets folder, the CA of the clients in its folder of CAs.
+These are three admins with MFA, quorums of 2 of 3, enforced mutual TLS, and trusted wrapping keys. The lab's daemon
+calls `harden`, which sets users and policies directly on each HSM. The admins' keys and passwords are stored in the
+lab's `secrets` folder, and the CA of the client certificates in its `ca` folder.
 """
 
 from __future__ import annotations
@@ -37,22 +39,24 @@ _CLIENT_LIFE = timedelta(days=730)
 def harden(
     lab: LabFolder, hsms: Sequence[ManagedHsm], hosts: Sequence[EmulatedHost], password_of: Callable[[str], str]
 ) -> None:
-    """Harden the HSMs of a cluster and the client hosts, once. `password_of` returns an admin's password.
+    """Harden the HSMs of a cluster and the client hosts, unless the lab is already hardened.
 
-    Raises:
-        Conflict: the cluster's admin or its mutual TLS was changed, so that the lab cannot log in.
+    Raises Conflict if the lab cannot log in, because the cluster's admin or its mutual TLS was changed.
+
+    Args:
+        password_of: Returns the password of the admin with this name.
     """
     if is_hardened(lab):
         return
     for hsm in hsms:
         _trust_wrapping_keys(lab, hsm, password_of("admin"))
     ca_key = ec.generate_private_key(ec.SECP256R1())
-    ca_certificate = _certificate("clients of the lab", ca_key, ca_key, None)
-    _write_pair(lab.ca / "clients-ca.pem", ca_certificate, ca_key)
+    ca_certificate = _issue_certificate("clients of the lab", ca_key, ca_key, None)
+    _write_certificate_and_key(lab.ca / "clients-ca.pem", ca_certificate, ca_key)
     for host in hosts:
-        _certify(host.installation, host.name, ca_key, ca_certificate)
+        _install_client_certificate(host.installation, host.name, ca_key, ca_certificate)
     keys = {name: rsa.generate_private_key(public_exponent=65537, key_size=2048) for name in HARDENED_ADMINS}
-    admins = [_admin(name, password_of(name), key) for name, key in keys.items()]
+    admins = [_build_admin(name, password_of(name), key) for name, key in keys.items()]
     anchor = PolicyAnchor(1, ca_certificate.public_bytes(Encoding.PEM).decode())
     quorum = dict.fromkeys(map(str, ProtectedService), _QUORUM)
     for name, key in keys.items():
@@ -80,18 +84,20 @@ def _trust_wrapping_keys(lab: LabFolder, hsm: ManagedHsm, admin_password: str) -
         raise Conflict("cannot harden the lab", why, "hsmctl lab reset --yes") from error
 
 
-def _admin(name: str, password: str, key: rsa.RSAPrivateKey) -> User:
+def _build_admin(name: str, password: str, key: rsa.RSAPrivateKey) -> User:
     public_key = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
     return User(
         name=name, role=UserRole.ADMIN, verifier=verifier(password), public_key=public_key, mfa=True, quorum=True
     )
 
 
-def _certify(installation: Installation, host: str, ca_key: ec.EllipticCurvePrivateKey, ca: x509.Certificate) -> None:
-    """Issue a certificate to a client host, and configure it for every component."""
+def _install_client_certificate(
+    installation: Installation, host: str, ca_key: ec.EllipticCurvePrivateKey, ca: x509.Certificate
+) -> None:
+    """Issue a certificate to a client host, and configure it in every component of the host's CloudHSM client."""
     key = ec.generate_private_key(ec.SECP256R1())
     path = installation.etc / "client.crt"
-    _write_pair(path, _certificate(host, key, ca_key, ca), key)
+    _write_certificate_and_key(path, _issue_certificate(host, key, ca_key, ca), key)
     files = {"client_cert_hsm_tls_path": str(path), "client_key_hsm_tls_path": str(path.with_suffix(".key"))}
     for component in COMPONENTS:
         document = read(installation.configuration(component))
@@ -99,10 +105,10 @@ def _certify(installation: Installation, host: str, ca_key: ec.EllipticCurvePriv
         write(installation.configuration(component), document)
 
 
-def _certificate(
+def _issue_certificate(
     name: str, key: ec.EllipticCurvePrivateKey, ca_key: ec.EllipticCurvePrivateKey, ca: x509.Certificate | None
 ) -> x509.Certificate:
-    """Return the certificate of a client, or without `ca` that of the CA itself."""
+    """Issue a client certificate or, if `ca` is None, the self-signed certificate of the CA."""
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     start = datetime.now(UTC) - timedelta(days=1)
     builder = x509.CertificateBuilder(
@@ -116,7 +122,7 @@ def _certificate(
     return builder.sign(ca_key, SHA256())
 
 
-def _write_pair(path: Path, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
+def _write_certificate_and_key(path: Path, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
     """Write a certificate, and beside it its key with the suffix .key."""
     write_private(path, certificate.public_bytes(Encoding.PEM))
     write_private(path.with_suffix(".key"), _private_pem(key))

@@ -1,7 +1,9 @@
-"""The past of a lab with a history: its cluster is created on a clock that is behind, which then catches up.
+"""Gives a `lab up --demo` lab a day of history: metrics, backups, audit logs and CloudTrail events.
 
-On the way the cluster lives through what a real one does in a day: batch jobs create and delete keys, CloudHSM makes
-its daily backup, and an operator copies it. All of it is recorded by the parts that record the present.
+The cluster of such a lab is created while the lab's clock is set back by almost a day. `History.catch_up` then moves
+the clock to the present in jumps, and at each stop plays one event of a normal day: batch jobs create and delete keys,
+CloudHSM takes its daily backup, and an operator copies it. The events are recorded by the same code as live ones. Names
+that end in `_AGE` are seconds before the present.
 """
 
 from __future__ import annotations
@@ -37,7 +39,10 @@ _OTHER_REGION = "us-west-2"
 
 
 class LabClock:
-    """The time of the emulated AWS and of the audit logs, in seconds since the epoch."""
+    """The clock of the emulated AWS and the audit logs, in seconds since the epoch.
+
+    It is `behind` seconds late until the history is generated, and tests can move it forward by raising `skipped`.
+    """
 
     def __init__(self, lab: LabFolder, *, has_history: bool) -> None:
         self.behind = 0.0
@@ -47,16 +52,16 @@ class LabClock:
             self.behind = _AGE
 
     def __call__(self) -> float:
-        """The time now."""
+        """Return the lab's current time, which is in the past while the history is being generated."""
         return self.present() - self.behind
 
     def present(self) -> float:
-        """The time that a history catches up with."""
+        """Return the real time plus the skipped seconds."""
         return time.time() + self.skipped
 
 
 class History:
-    """Records the day between the creation of the cluster and now."""
+    """Generates the events of the day between the creation of the cluster and now."""
 
     def __init__(
         self,
@@ -66,7 +71,7 @@ class History:
         fleet: Fleet,
         audit: AuditTrail,
         service: CloudHsm,
-        answer: Callable[[Call], Answer],
+        answer_request: Callable[[Call], Answer],
     ) -> None:
         self._lab = lab
         self._access_key_id = configuration.access_key_id
@@ -74,7 +79,7 @@ class History:
         self._fleet = fleet
         self._audit = audit
         self._service = service
-        self._answer = answer
+        self._answer_request = answer_request
 
     @property
     def seconds_behind(self) -> float:
@@ -82,20 +87,21 @@ class History:
         return self._clock.behind
 
     def catch_up(self, cluster_id: str) -> None:
-        """Bring the clock to the present, unless it is there."""
+        """Play the cluster's past events and bring the clock to the present. Does nothing the second time."""
         if not self._clock.behind:
             return
         places = [hsm.place for hsm in self._fleet.hsms() if hsm.place.cluster_id == cluster_id]
         try:
-            # Written first: after an interruption the rest is missing, which is better than having it twice.
-            self._write_counts(places)
-            for age, happen in sorted(self._happenings(places), key=lambda happening: -happening[0]):
+            # This file marks the history as done. Write it first: after a crash, missing events beat duplicates.
+            self._write_past_counts(places)
+            for age, play_event in sorted(self._past_events(places), key=lambda event: -event[0]):
                 self._clock.behind = age
-                happen()
+                play_event()
         finally:
             self._clock.behind = 0.0
 
-    def _write_counts(self, places: Sequence[HsmPlace]) -> None:
+    def _write_past_counts(self, places: Sequence[HsmPlace]) -> None:
+        """Store the key and user counts from which CloudWatch's past metrics are computed."""
         now = time.time()
         counts = self._fleet.counts(places[0].hsm_id) or {"objects": 0, "users": ()}
         past = PastCounts(
@@ -109,29 +115,29 @@ class History:
         )
         write_private(self._lab.history, json.dumps(asdict(past)).encode())
 
-    def _happenings(self, places: Sequence[HsmPlace]) -> list[tuple[float, Callable[[], object]]]:
-        """What happens, and how many seconds ago."""
+    def _past_events(self, places: Sequence[HsmPlace]) -> list[tuple[float, Callable[[], object]]]:
+        """Return each past event as its age in seconds and a function that plays it."""
         cluster_id = places[0].cluster_id
         tags = {"ResourceId": cluster_id, "TagList": [{"Key": "team", "Value": "payments"}]}
-        happenings: list[tuple[float, Callable[[], object]]] = [
-            (20.4 * _HOUR, partial(self._call, "TagResource", tags)),
+        events: list[tuple[float, Callable[[], object]]] = [
+            (20.4 * _HOUR, partial(self._call_cloudhsm, "TagResource", tags)),
             (_BACKUP_AGE, partial(self._back_up, places[0])),
             (_BACKUP_AGE - 41 * _MINUTE, partial(self._copy_newest_backup, cluster_id)),
-            (3.7 * _HOUR, partial(self._log_in, places, "CKR_PIN_INCORRECT")),
-            (3.7 * _HOUR - _MINUTE, partial(self._log_in, places, "CKR_OK")),
+            (3.7 * _HOUR, partial(self._log_login, places, "CKR_PIN_INCORRECT")),
+            (3.7 * _HOUR - _MINUTE, partial(self._log_login, places, "CKR_OK")),
         ]
         for number, age in enumerate(_JOB_AGES):
-            names = [secrets.token_hex(16) for _ in range(_JOB_KEYS)]
-            happenings.append((age, partial(self._log_keys, [places[number % len(places)]], "created", names)))
-            happenings.append((age - _JOB_SECONDS, partial(self._log_keys, places, "destroyed", names)))
-        return happenings
+            key_names = [secrets.token_hex(16) for _ in range(_JOB_KEYS)]
+            events.append((age, partial(self._log_key_events, [places[number % len(places)]], "created", key_names)))
+            events.append((age - _JOB_SECONDS, partial(self._log_key_events, places, "destroyed", key_names)))
+        return events
 
-    def _log_keys(self, places: Sequence[HsmPlace], event: str, names: Sequence[str]) -> None:
+    def _log_key_events(self, places: Sequence[HsmPlace], event: str, names: Sequence[str]) -> None:
         for name in names:
             for place in places:
                 self._audit.handle(place, {"event": event, "names": [name], "user": OTHER_USER})
 
-    def _log_in(self, places: Sequence[HsmPlace], response: str) -> None:
+    def _log_login(self, places: Sequence[HsmPlace], response: str) -> None:
         login = {"event": "login", "user": OTHER_USER, "role": UserRole.CRYPTO_USER, "response": response}
         for place in places:
             self._audit.handle(place, login)
@@ -141,13 +147,16 @@ class History:
         self._audit.backed_up(place)
 
     def _copy_newest_backup(self, cluster_id: str) -> None:
-        ready = {"Filters": {"clusterIds": [cluster_id], "states": ["READY"]}}
-        for backup in json.loads(self._call("DescribeBackups", ready).body)["Backups"][:1]:
-            self._call("CopyBackupToRegion", {"BackupId": backup["BackupId"], "DestinationRegion": _OTHER_REGION})
+        ready_filter = {"Filters": {"clusterIds": [cluster_id], "states": ["READY"]}}
+        for backup in json.loads(self._call_cloudhsm("DescribeBackups", ready_filter).body)["Backups"][:1]:
+            self._call_cloudhsm(
+                "CopyBackupToRegion", {"BackupId": backup["BackupId"], "DestinationRegion": _OTHER_REGION}
+            )
 
-    def _call(self, operation: str, request: Mapping[str, object]) -> Answer:
+    def _call_cloudhsm(self, operation: str, request: Mapping[str, object]) -> Answer:
+        """Send a request to the emulated CloudHSM API as the lab's IAM user, so that CloudTrail records it."""
         headers = {"x-amz-target": f"BaldrApiService.{operation}"}
         body = json.dumps(request).encode()
-        return self._answer(
+        return self._answer_request(
             Call(access_key_id=self._access_key_id, region=REGION, service="cloudhsm", headers=headers, body=body)
         )

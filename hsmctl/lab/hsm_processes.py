@@ -1,4 +1,8 @@
-"""What the emulated CloudHSM service tells the processes of its HSMs, and learns from them."""
+"""The values that the lab's emulated CloudHSM API and the manager of its HSM processes exchange.
+
+Each emulated HSM is a process. The API (`aws/cloudhsm.py`) orders one from the manager (`hsm/fleet.py`) with an
+`HsmPlace`, and derives the HSM's AWS state from the `ProcessState` that it gets back.
+"""
 
 from __future__ import annotations
 
@@ -10,15 +14,18 @@ class ProcessState(StrEnum):
     """The state of an HSM's process."""
 
     BUILDING = "building"
+    """The HSM is being created."""
     RUNNING = "running"
     UNRESPONSIVE = "unresponsive"
-    """It is running but does not answer: frozen by a signal, or hanging."""
+    """The process exists but does not answer: it is frozen by a signal, or hangs."""
     DEAD = "dead"
+    """The process has ended although the lab is running."""
     FAILED = "failed"
-    """It could not be created."""
+    """The HSM could not be created."""
     STOPPED = "stopped"
     """The lab is not running."""
     GONE = "gone"
+    """The lab has no such HSM: it was removed, or not yet ordered."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +37,6 @@ class HsmPlace:
     zone: str
     address: str
     hsm_type: str = "hsm2m.medium"
-    """Determines its limits."""
+    """The AWS instance type, which determines the HSM's limits."""
     mode: str = "FIPS"
     """FIPS or NON_FIPS, as for its cluster."""

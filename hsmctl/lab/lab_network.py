@@ -1,7 +1,11 @@
-"""The network of a running lab: its document for AWS's describe operations, its faults, and their effect on HSMs.
+"""The emulated network of a running lab: what EC2 reports about it, and which client hosts can reach which HSMs.
 
-If hsmctl's network analysis says that a client host cannot reach an HSM, that HSM refuses it, so probes match the
-analysis. The lab's own connections to the HSMs (`tls:`) are never blocked.
+The network exists only as a "document": a dict with the rows that the describe operations of EC2 and Direct Connect
+return. It is rebuilt for each request from a `NetworkPlan` (addresses and ids), the injected network faults, and the
+changes that users made through the AWS API.
+
+If hsmctl's network analysis of that document says that a client host cannot reach an HSM, the HSM is told to refuse the
+host, so that probes agree with the analysis. The lab's own connections to the HSMs (`tls:`) are never blocked.
 """
 
 from __future__ import annotations
@@ -30,14 +34,17 @@ from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 
 CERTIFICATE = "net-certificate"
-"""The only network fault that does not change the document: a proxy shows its own certificate."""
+"""The name of the only network fault that leaves the document unchanged: a proxy presents its own certificate."""
 _ANSWER_SECONDS = 10.0
 
 _log = logging.getLogger(__name__)
 
 
 class LabNetwork:
-    """The network of one lab, and the handler of the fault family NETWORK."""
+    """The network of one lab. It is also the `Handler` that applies the faults of the family NETWORK.
+
+    The supervisor sets the four public callbacks after construction, because their providers need this object too.
+    """
 
     def __init__(
         self,
@@ -49,9 +56,9 @@ class LabNetwork:
     ) -> None:
         self._lab = lab
         self._configuration = configuration
-        self._active = active
+        self._active_faults = active
         self._clusters = clusters
-        self._running = running
+        self._running_process = running
         self._lock = threading.Lock()
         """Held while the HSMs are updated."""
         self.key_stores: Callable[[], Mapping[str, str]] = dict
@@ -65,45 +72,46 @@ class LabNetwork:
 
     @property
     def plan(self) -> NetworkPlan:
-        """The current plan of the network."""
+        """The addresses and ids of the network, including the current clusters and HSMs."""
         configuration = self._configuration
         # Clusters in VPCs that users created are only in EC2's own answers.
         clusters = [cluster for cluster in self._clusters() if cluster.vpc_id == configuration.vpc_id]
         return replace(
             configuration.network_plan,
             groups=tuple(cluster.security_group for cluster in clusters),
-            hsms=tuple(each for one in clusters for each in _hsm_interfaces(one) if each.zone in configuration.subnets),
+            hsms=tuple(
+                interface
+                for cluster in clusters
+                for interface in _hsm_interfaces(cluster)
+                if interface.zone in configuration.subnets
+            ),
         )
 
     def document(self) -> Document:
-        """The network document with all active faults."""
+        """Return the network document with all active faults, users' changes and KMS's interfaces."""
         plan = self.plan
         stores = self.key_stores()
-        document = self._describe(plan)
+        document = self._build_document(plan)
         for cluster in self._clusters():
             if (store_id := stores.get(cluster.cluster_id)) and cluster.security_group in plan.groups:
                 document = with_key_store(document, plan, store_id, cluster.cluster_id, cluster.security_group)
         return document
 
     def subnets(self, region: str, names: Collection[str]) -> Mapping[str, SubnetPlace]:
-        """Those of the named subnets that the network has."""
+        """Return the VPC and zone of each subnet id in `names` that belongs to the lab's network."""
         rows = healthy_network(self.plan)["Subnets"] if region == REGION else ()
-        found = (row for row in rows if row["SubnetId"] in names)
+        named_rows = (row for row in rows if row["SubnetId"] in names)
         return {
             row["SubnetId"]: SubnetPlace(row["VpcId"], row["AvailabilityZone"], "Ipv6CidrBlockAssociationSet" in row)
-            for row in found
+            for row in named_rows
         }
 
     def fault_ids(self) -> set[str]:
-        """The ids of the active network faults."""
-        return {fault.fault_id for fault in self._active.family(Family.NETWORK)}
+        """Return the ids of the active network faults."""
+        return {fault.fault_id for fault in self._active_faults.family(Family.NETWORK)}
 
     def prepare(self, fault: Fault) -> Fault:
-        """Check that the fault is possible in this lab's network.
-
-        Raises:
-            Conflict: it is not.
-        """
+        """Return the fault unchanged, or raise Conflict if it is not possible in this lab's network."""
         if fault.name == "net-group" and self.plan.closed_groups:
             why = "the lab has --closed-groups, so its security groups have only the rules that you added"
             raise Conflict("net-group is not possible here", why, "aws ec2 revoke-security-group-ingress")
@@ -116,12 +124,13 @@ class LabNetwork:
         self.update_hsms()
 
     def update_hsms(self, hsm_id: str | None = None) -> None:
-        """Apply the active faults to every HSM, or to this one."""
+        """Make every HSM, or only `hsm_id`, refuse the client hosts that the network now blocks."""
         with self._lock:
             self._update_hsms(hsm_id)
 
-    def _describe(self, plan: NetworkPlan) -> Document:
-        faults = [fault for fault in self._active.family(Family.NETWORK) if fault.name != CERTIFICATE]
+    def _build_document(self, plan: NetworkPlan) -> Document:
+        """Build the document of a healthy network, then apply the faults and the users' changes."""
+        faults = [fault for fault in self._active_faults.family(Family.NETWORK) if fault.name != CERTIFICATE]
         document = with_faults(healthy_network(plan), plan, faults)
         self.remove_revoked(document)
         self.apply_changes(document)
@@ -129,18 +138,23 @@ class LabNetwork:
 
     def _update_hsms(self, hsm_id: str | None) -> None:
         plan = self.plan
-        document = self._describe(plan)
+        document = self._build_document(plan)
         added_rules = self.added_rules()
         for group in document["SecurityGroups"]:
             group["IpPermissions"] += added_rules.get(group["GroupId"], ())
         snapshot = read_snapshot(document)
         for interface in plan.hsms:
             if hsm_id in (None, interface.hsm_id):
-                foreign = bool(self._active.of(CERTIFICATE, hsm=interface.hsm_id))
-                self._show(interface.hsm_id, _blocked_hosts(snapshot, plan, interface), foreign=foreign)
+                foreign = bool(self._active_faults.of(CERTIFICATE, hsm=interface.hsm_id))
+                self._set_client_access(interface.hsm_id, _blocked_hosts(snapshot, plan, interface), foreign=foreign)
 
-    def _show(self, hsm_id: str, blocked_hosts: bytes | None, *, foreign: bool) -> None:
-        """Set which client hosts an HSM refuses, and whether it shows a foreign certificate."""
+    def _set_client_access(self, hsm_id: str, blocked_hosts: bytes | None, *, foreign: bool) -> None:
+        """Tell an HSM which client hosts to refuse and which certificate to present, if that has changed.
+
+        Args:
+            blocked_hosts: The names of the hosts, separated by spaces; empty blocks all hosts, and None blocks none.
+            foreign: Whether the HSM presents a proxy's certificate instead of its own.
+        """
         folder = self._lab.node(hsm_id)
         blocked_before = folder.closed.read_bytes() if folder.closed.exists() else None
         if (blocked_before, folder.foreign_certificate.exists()) == (
@@ -148,17 +162,17 @@ class LabNetwork:
             foreign,
         ) or not folder.record.exists():
             return
-        _keep(folder.closed, blocked_hosts)
-        _keep(folder.foreign_certificate, outer_certificate("Example", "proxy") if foreign else None)
+        _write_or_delete(folder.closed, blocked_hosts)
+        _write_or_delete(folder.foreign_certificate, outer_certificate("Example", "proxy") if foreign else None)
         try:
-            if process := self._running(hsm_id):
+            if process := self._running_process(hsm_id):
                 process.call("face_clients", _ANSWER_SECONDS)
         except Unreachable as error:
             _log.warning("%s applies the network faults only after a restart: %s", hsm_id, error)
 
 
-def _keep(path: Path, data: bytes | None) -> None:
-    """Write a file, or delete it if None."""
+def _write_or_delete(path: Path, data: bytes | None) -> None:
+    """Write a file, or delete it if `data` is None."""
     if data is None:
         path.unlink(missing_ok=True)
     else:
@@ -180,8 +194,11 @@ def _hsm_interfaces(cluster: ClusterRecord) -> list[HsmInterface]:
 
 
 def _blocked_hosts(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterface) -> bytes | None:
-    """The content of `NodeFolder.closed` for an HSM; None if every client host reaches it."""
-    names = [host_name(host.host) for host in plan.hosts if _blocked(snapshot, host, interface)]
+    """Return the names of the client hosts that cannot reach an HSM: empty for all, None for none.
+
+    This is the content of the file `NodeFolder.closed`.
+    """
+    names = [host_name(host.host) for host in plan.hosts if _is_blocked(snapshot, host, interface)]
     if not names:
         return None
     if len(names) == plan.clients:
@@ -189,8 +206,8 @@ def _blocked_hosts(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterfac
     return " ".join(names).encode()
 
 
-def _blocked(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterface) -> bool:
-    """Whether the network blocks the client host's connections to an HSM."""
+def _is_blocked(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterface) -> bool:
+    """Return whether the network blocks the connections from the plan's client host to an HSM."""
     hsm = Hsm(
         hsm_id=interface.hsm_id,
         state=HsmState.ACTIVE,

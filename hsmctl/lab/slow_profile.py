@@ -1,7 +1,11 @@
-"""The delays of `lab up --slow`: an estimate of a slow but healthy account. None was measured on AWS.
+"""The delays that `lab up --slow` adds to the emulator, so that it feels like a slow but healthy AWS account.
 
-The factor is stored beside the emulated AWS and in the installation of each client host. Their programs read it when
-they start or get a request, so it can change while the lab runs.
+All delays are estimates; none was measured on AWS. They are multiplied by a factor, which is stored beside the emulated
+AWS and in the installation of each client host. The programs there read it when they start or get a request, so it can
+change while the lab runs.
+
+The "tunnel" stands in for SSH through Session Manager. The "agent" is hsmctl's helper program that loads the PKCS#11
+library; one of its requests makes several PKCS#11 calls.
 """
 
 from __future__ import annotations
@@ -19,29 +23,29 @@ TUNNEL_START_SECONDS = 5.0
 TUNNEL_ROUND_TRIP_SECONDS = 0.15
 TUNNEL_BYTES_PER_SECOND = 700_000
 CLIENT_START_SECONDS = 2.0
-"""The start of cloudhsm-cli, and C_Initialize."""
+"""The time that cloudhsm-cli takes to start, and the time of C_Initialize."""
 LOGIN_SECONDS = 2.0
 _AWS_CALL_SECONDS = 0.5
 _LOG_PAGE_SECONDS = 1.0
 _COMMAND_SECONDS = 0.2
-"""Any other command of cloudhsm-cli, and C_FindObjects."""
+"""The time of any cloudhsm-cli command other than login, and of C_FindObjects."""
 _HSM_REQUEST_SECONDS = 0.008
-"""C_GetAttributeValue, and a key of a plain `key list`."""
+"""The time of C_GetAttributeValue, and the time per key of `key list` without `--verbose`."""
 _VERBOSE_KEY_SECONDS = 0.015
 _LISTING_SESSIONS = 4
-"""The agent's bulk listing reads keys in so many sessions at once."""
-_SEARCHES = {
+"""The number of sessions in which the agent reads keys in parallel when it lists all keys."""
+_SEARCHES_PER_REQUEST = {
     **dict.fromkeys(("inventory", "prove", "find", "read", "change", "destroy"), 1),
     **dict.fromkeys(("use", "verify", "mac-begin", "unwrap", "derive"), 1),
     "wrap": 2,
 }
-"""How often a request of the agent calls C_FindObjects."""
+"""How often each kind of agent request calls C_FindObjects."""
 _FILE = "slow-factor"
 
 
 @dataclass(frozen=True, slots=True)
 class SlowProfile:
-    """The profile with every delay multiplied by `factor`; with 0, nothing waits."""
+    """The factor by which every delay is multiplied. With 0, nothing waits."""
 
     factor: float = 0.0
 
@@ -94,7 +98,7 @@ def library_call_seconds(operation: str) -> float:
         return CLIENT_START_SECONDS
     if operation == "login":
         return LOGIN_SECONDS
-    return _HSM_REQUEST_SECONDS + _COMMAND_SECONDS * _SEARCHES.get(operation, 0)
+    return _HSM_REQUEST_SECONDS + _COMMAND_SECONDS * _SEARCHES_PER_REQUEST.get(operation, 0)
 
 
 def library_reply_seconds(operation: str, reply: Mapping[str, Any]) -> float:

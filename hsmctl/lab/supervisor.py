@@ -1,4 +1,12 @@
-"""The lab's supervisor: a daemon that runs the emulated AWS, the HSM processes and the client host."""
+"""The supervisor: the daemon that runs a lab, which is an emulated AWS, its HSM processes and its client hosts.
+
+`python -m hsmctl.lab serve` calls `run`. `_Parts` creates all components and wires them together, and `_serve` puts
+them behind one HTTP endpoint, the gateway. That endpoint answers AWS requests and "control calls", which are the
+requests of the lab's own commands.
+
+CloudHSM, parts of KMS and the network are emulated by the lab itself. Every other AWS request goes to the library moto.
+A fault is a failure that was injected with `lab fault inject`; each family of faults has a handler.
+"""
 
 from __future__ import annotations
 
@@ -63,10 +71,10 @@ from hsmctl.lab.workload import Workload
 if TYPE_CHECKING:
     from werkzeug.serving import BaseWSGIServer
 
-_LOOK_SECONDS = 0.25
+_TICK_SECONDS = 0.25
 """How often the supervisor checks for faults to clear and HSMs to measure, and whether its folder still exists."""
-_SKIP_SECONDS = 5.0
-"""The steps in which time is skipped."""
+_SKIP_STEP_SECONDS = 5.0
+"""The size of the steps in which the control call `skip` moves the clock forward."""
 _POLL_SECONDS = 0.1
 """How often the gateway checks whether it must stop."""
 
@@ -81,15 +89,15 @@ def run(lab: LabFolder, options: Options, announce: Callable[[], None]) -> None:
     Raises:
         Conflict: the lab was created with other options or in a newer format, or its network is in use.
     """
-    held = _lock_folder(lab)
-    configuration, claimed = _open_configuration(lab, options)
+    lock_descriptor = _lock_folder(lab)
+    configuration, network_reservation = _open_configuration(lab, options)
     stopping = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: stopping.set())
-    with claimed:
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signal_number, lambda *_: stopping.set())
+    with network_reservation:
         parts = _Parts(lab, configuration)
         try:
-            _serve(lab, configuration, parts, stopping, held, announce)
+            _serve(lab, configuration, parts, stopping, lock_descriptor, announce)
         finally:
             lab.supervisor.unlink(missing_ok=True)
             parts.fleet.close()
@@ -97,14 +105,14 @@ def run(lab: LabFolder, options: Options, announce: Callable[[], None]) -> None:
 
 
 def _lock_folder(lab: LabFolder) -> int:
-    """Lock the folder, and end a supervisor that has it but does not answer; returns the lock's descriptor."""
+    """Lock the lab's folder and return the lock's descriptor. An unresponsive earlier supervisor is ended."""
     try:
-        held = lock_file(lab.lock)
+        lock_descriptor = lock_file(lab.lock)
     except AlreadyLocked:
         _log.warning("ended supervisor %s, which did not answer", end_owner(lab.lock))
-        held = lock_file(lab.lock)
+        lock_descriptor = lock_file(lab.lock)
     lab.supervisor.unlink(missing_ok=True)
-    return held
+    return lock_descriptor
 
 
 def _open_configuration(lab: LabFolder, options: Options) -> tuple[LabConfiguration, socket.socket]:
@@ -117,12 +125,12 @@ def _open_configuration(lab: LabFolder, options: Options) -> tuple[LabConfigurat
 
 
 class _Parts:
-    """The parts of the lab, connected with each other."""
+    """The components of a lab, wired together. Callbacks that would form a cycle are assigned afterwards."""
 
     def __init__(self, lab: LabFolder, configuration: LabConfiguration) -> None:
-        active = ActiveFaults(lab.faults)
-        effects = Effects(lab, active, configuration.options.copy_time)
-        vpc = _vpc(configuration)
+        active_faults = ActiveFaults(lab.faults)
+        effects = Effects(lab, active_faults, configuration.options.copy_time)
+        vpc = _build_vpc(configuration)
         self.clock = LabClock(lab, has_history=configuration.options.history)
         self.audit = AuditTrail(lab.audit, self.clock)
         self.fleet = Fleet(lab, configuration.zones, effects, self.audit)
@@ -134,22 +142,25 @@ class _Parts:
         self.sampler = MetricSampler(
             self.service.clusters,
             self.fleet.counts,
-            partial(metric_distortion, active),
+            partial(metric_distortion, active_faults),
             self.clock.present,
             is_busy=lambda: self.workload.is_running,
             has_history=configuration.options.history,
         )
         self.workload.on_connected = self.sampler.measure_again
         self.key_faults = KeyFaults(
-            lab=lab, active=active, siblings=self.fleet.siblings, replicator=self.fleet.replicator
+            lab=lab, active=active_faults, siblings=self.fleet.siblings, replicator=self.fleet.replicator
         )
         self.fleet.on_faulty_clone = self.key_faults.inherit
         sources = LabData(
             vpc=vpc, cloudhsm=self.service, sampler=self.sampler, audit=self.audit, client_groups=client_groups
         )
         self.rest = create_moto(lab, configuration.access_key_id, sources, self.clock.present)
-        self.network = LabNetwork(lab, configuration, active, self.service.clusters, self.fleet.running)
-        self.service.find_subnets = lambda *asked: {**self.rest.subnets(*asked), **self.network.subnets(*asked)}
+        self.network = LabNetwork(lab, configuration, active_faults, self.service.clusters, self.fleet.running)
+        self.service.find_subnets = lambda *arguments: {
+            **self.rest.subnets(*arguments),
+            **self.network.subnets(*arguments),
+        }
         self.fleet.on_change = self.network.update_hsms
         self.fleet.on_activated = self.service.activate
         group_rules = GroupRules(lab.group_rules, REGION, self.rest)
@@ -157,107 +168,114 @@ class _Parts:
         group_rules.document = self.network.document
         self.network.added_rules = group_rules.inbound
         self.network.remove_revoked = group_rules.remove_revoked
-        changes = NetworkChanges(lab.network_changes, REGION, self.rest, self.network.fault_ids)
-        changes.document = self.network.document
-        changes.on_change = self.network.update_hsms
-        self.network.apply_changes = changes.apply
-        subnet = SubnetFaults(active, configuration.subnets[max(configuration.subnets)])
-        cloudhsm = ZonedService(TamperedService(self.service, active), active, self.rest)
-        network = network_gaps(
-            lambda: subnet.shown_in(self.network.document()), REGION, self.rest, beside=lambda: self.rest.changed
+        network_changes = NetworkChanges(lab.network_changes, REGION, self.rest, self.network.fault_ids)
+        network_changes.document = self.network.document
+        network_changes.on_change = self.network.update_hsms
+        self.network.apply_changes = network_changes.apply
+        subnet_faults = SubnetFaults(active_faults, configuration.subnets[max(configuration.subnets)])
+        cloudhsm_with_faults = ZonedService(TamperedService(self.service, active_faults), active_faults, self.rest)
+        network_handlers = network_gaps(
+            lambda: subnet_faults.shown_in(self.network.document()), REGION, self.rest, beside=lambda: self.rest.changed
         )
-        interfaces = ManyInterfaces(network["ec2", "DescribeNetworkInterfaces"], active)
+        interfaces = ManyInterfaces(network_handlers["ec2", "DescribeNetworkInterfaces"], active_faults)
         router = create_router(
-            cloudhsm,
+            cloudhsm_with_faults,
             self.rest,
             vpc.account_id,
             configuration.access_key_id,
-            AwsFaults(active, REGION).before,
+            AwsFaults(active_faults, REGION).before,
             {
                 **group_rules.gaps(),
-                **changes.gaps(),
-                ("ec2", "DescribeVpcEndpointServices"): cloudhsm.describe_endpoint_services,
+                **network_changes.gaps(),
+                ("ec2", "DescribeVpcEndpointServices"): cloudhsm_with_faults.describe_endpoint_services,
                 ("logs", "FilterLogEvents"): FilterLogEvents(
-                    vpc, self.rest, partial(log_distortion, active), self.clock.present
+                    vpc, self.rest, partial(log_distortion, active_faults), self.clock.present
                 ),
                 ("monitoring", "GetMetricData"): PastMetrics(lab.history, REGION, self.rest, effects.backdated_faults),
-                **network,
+                **network_handlers,
                 ("ec2", "DescribeNetworkInterfaces"): interfaces.answer,
             },
             create_event_history(lab, vpc.account_id, configuration.access_key_id, self.rest, self.clock),
         )
-        kms = self._kms(lab, configuration, subnet)
+        kms = self._create_kms(lab, configuration, subnet_faults)
         self.network.key_stores = kms.connected_stores
         self.create_router = replace(
-            router, services={**router.services, "kms": kms}, before=partial(_wait_then_check, lab, router.before)
+            router,
+            services={**router.services, "kms": kms},
+            before=partial(_delay_then_apply_faults, lab, router.before),
         )
         self.history = History(lab, configuration, self.clock, self.fleet, self.audit, self.service, router.answer)
         self.injector = FaultInjector(
-            active=active,
+            active=active_faults,
             clock=time.time,
             exists=self.fleet.hsm,
-            handlers=self._handlers(lab, active, effects),
+            handlers=self._create_fault_handlers(lab, active_faults, effects),
         )
 
     def skip(self, request: Mapping[str, float]) -> Mapping[str, float]:
-        """Let some seconds pass for the emulated AWS, for a caller that moves its own clock by the returned total."""
-        until = self.clock.skipped + request["seconds"]
-        while self.clock.skipped < until:
-            self.sampler.sample_before_skip()
-            self.clock.skipped = min(until, self.clock.skipped + _SKIP_SECONDS)
-        return {"skipped": until}
+        """Move the emulated AWS's clock forward by `request["seconds"]`, sampling metrics on the way.
 
-    def _kms(self, lab: LabFolder, configuration: LabConfiguration, subnet: SubnetFaults) -> EmulatedKms:
+        Returns the total of all seconds skipped so far, so that the caller can move its own clock to match.
+        """
+        total_skipped = self.clock.skipped + request["seconds"]
+        while self.clock.skipped < total_skipped:
+            self.sampler.sample_before_skip()
+            self.clock.skipped = min(total_skipped, self.clock.skipped + _SKIP_STEP_SECONDS)
+        return {"skipped": total_skipped}
+
+    def _create_kms(self, lab: LabFolder, configuration: LabConfiguration, subnet_faults: SubnetFaults) -> EmulatedKms:
         surroundings = KmsSurroundings(
             account_id=configuration.account_id,
             region=REGION,
             clock=time.time,
             delay=configuration.options.delay,
             clusters=self.service.clusters,
-            free_addresses=subnet.free_addresses,
+            free_addresses=subnet_faults.free_addresses,
             log_in=partial(ClusterSession, lab.aws / "kms-anchor.pem"),
-            has_fault=lambda name: bool(subnet.active.of(name)),
+            has_fault=lambda name: bool(subnet_faults.active.of(name)),
         )
         return EmulatedKms(lab.aws, surroundings, self.rest, beside=lambda: self.rest.changed)
 
-    def _handlers(self, lab: LabFolder, active: ActiveFaults, effects: Effects) -> Mapping[Family, Handler]:
+    def _create_fault_handlers(
+        self, lab: LabFolder, active_faults: ActiveFaults, effects: Effects
+    ) -> Mapping[Family, Handler]:
         """Return the fault handlers by family."""
         return {
-            Family.PROCESS: ProcessFaults(active=active, effects=effects, fleet=self.fleet),
+            Family.PROCESS: ProcessFaults(active=active_faults, effects=effects, fleet=self.fleet),
             Family.SERVICE: ServiceFaults(
-                active=active, run=self.service.run_lab_operation, replace_hsm=self.fleet.replace_hsm
+                active=active_faults, run=self.service.run_lab_operation, replace_hsm=self.fleet.replace_hsm
             ),
             Family.KEYS: self.key_faults,
-            Family.BACKUP: BackupFaults(lab=lab, active=active, run=self.service.run_lab_operation),
+            Family.BACKUP: BackupFaults(lab=lab, active=active_faults, run=self.service.run_lab_operation),
             Family.REPLICATION: ReplicationFaults(self.fleet.replicator),
             Family.USERS: UserFaults(
                 lab=lab,
-                active=active,
+                active=active_faults,
                 put=lambda hsm_id, *user: self.fleet.hsm(hsm_id).put_user(*user),
                 default=CRYPTO_USER,
             ),
             Family.POLICIES: PolicyFaults(
                 lab=lab,
-                active=active,
+                active=active_faults,
                 put=lambda hsm_id, policies: self.fleet.hsm(hsm_id).put_policies(policies),
                 expire=self.fleet.expire_tokens,
                 hsms=lambda: [hsm.place.hsm_id for hsm in self.fleet.hsms()],
             ),
             Family.CLIENT: ClientFaults(
                 installation=self.clients[0].installation,
-                active=active,
+                active=active_faults,
                 address=lambda hsm_id: self.fleet.hsm(hsm_id).place.address,
             ),
             Family.CERTIFICATE: CertificateFaults(
-                lab=lab, active=active, certify=lambda hsm_id: self.fleet.hsm(hsm_id).certify()
+                lab=lab, active=active_faults, certify=lambda hsm_id: self.fleet.hsm(hsm_id).certify()
             ),
             Family.CLOUD: CloudFaults(),
             Family.NETWORK: self.network,
         }
 
 
-def _wait_then_check(lab: LabFolder, check_faults: Before, service: str, operation: str, region: str) -> None:
-    """Hold up a request to AWS if the lab is slow, and then apply the active faults to it."""
+def _delay_then_apply_faults(lab: LabFolder, check_faults: Before, service: str, operation: str, region: str) -> None:
+    """Delay an AWS request if the lab was started with `--slow`, then apply the active faults to it."""
     SlowProfile.read(lab.aws).wait(aws_call_seconds(operation))
     check_faults(service, operation, region)
 
@@ -267,7 +285,7 @@ def _serve(
     configuration: LabConfiguration,
     parts: _Parts,
     stopping: threading.Event,
-    held: int,
+    lock_descriptor: int,
     announce: Callable[[], None],
 ) -> None:
     """Run the lab until `stopping` is set or the locked folder is deleted."""
@@ -304,7 +322,7 @@ def _serve(
         _log.info("the lab is ready at port %d", server.port)
         announce()
         import_moto_when_idle(parts.rest, lambda: gateway.last_call, stopping)
-        while still_owned(held, lab.lock) and not stopping.wait(_LOOK_SECONDS):
+        while still_owned(lock_descriptor, lab.lock) and not stopping.wait(_TICK_SECONDS):
             parts.injector.heal()
             parts.sampler.sample_due()
     finally:
@@ -330,7 +348,7 @@ def _install_client_hosts(lab: LabFolder, configuration: LabConfiguration, hosts
     write_context(lab, configuration, hosts)
 
 
-def _vpc(configuration: LabConfiguration) -> LabVpc:
+def _build_vpc(configuration: LabConfiguration) -> LabVpc:
     """Return the account, VPC and subnets for the emulated service."""
     subnets = {
         zone: LabSubnet(subnet_id=configuration.subnets[zone], cidr=str(network), ipv6=True)

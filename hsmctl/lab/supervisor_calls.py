@@ -1,4 +1,9 @@
-"""The supervisor's control calls, which the lab's commands make."""
+"""The handlers of the control calls: the requests that the lab's commands send to its daemon, the supervisor.
+
+`commands.py` sends each call as JSON over HTTP, and the supervisor's endpoint looks up its handler in
+`SupervisorCalls.calls`. A handler takes the request's JSON object and returns that of the reply. The "fleet" manages
+the HSM processes, and the "workload" is the sample applications of `lab up --workload`.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +34,12 @@ from hsmctl.lab.slow_profile import SlowProfile
 from hsmctl.lab.workload import Workload
 
 SETTLE_SECONDS = 60.0
+"""How long to wait for the HSM processes to start."""
 _LONGEST_PIN = 32
-"""Bytes of a PIN that libp11 takes, which OpenSSL's engine and nginx use."""
+"""The longest PIN, in bytes, that libp11 accepts. OpenSSL's PKCS#11 engine and nginx use libp11."""
 _PASSWORD_BYTES = 18
-"""24 characters: with the crypto user's name, a PIN has 31, and libp11 reads at most 32 (its eng_back.c)."""
+"""The random bytes of a password. They make 24 characters, so the PIN `ops_cu:PASSWORD` has 31 and stays within
+libp11's limit (see its eng_back.c)."""
 
 
 class SupervisorCalls:
@@ -61,7 +68,7 @@ class SupervisorCalls:
         self._stopping = stopping
 
     def calls(self) -> Mapping[str, ControlCall]:
-        """The handlers by name."""
+        """Return the handlers by the name of their control call."""
         return {
             "status": self._status,
             "repair": self._repair,
@@ -77,13 +84,14 @@ class SupervisorCalls:
         }
 
     def _status(self, _: Mapping[str, Any]) -> Mapping[str, Any]:
-        there = [hsm for hsm in self._fleet.hsms() if not hsm.folder.removing.exists()]
-        with ThreadPoolExecutor(max(1, len(there))) as pool:
-            nodes = list(pool.map(self._described, there))
+        hsms = [hsm for hsm in self._fleet.hsms() if not hsm.folder.removing.exists()]
+        with ThreadPoolExecutor(max(1, len(hsms))) as pool:
+            nodes = list(pool.map(self._describe_hsm, hsms))
         hosts = [host.described() for host in self._clients]
         return {"nodes": nodes, "client_hosts": hosts, "seconds_behind": self._history.seconds_behind}
 
-    def _described(self, hsm: ManagedHsm) -> Mapping[str, Any]:
+    def _describe_hsm(self, hsm: ManagedHsm) -> Mapping[str, Any]:
+        """Return an HSM's status, with the number of changes not yet replicated to it and its faults."""
         hsm_id = hsm.place.hsm_id
         return {
             **hsm.described(hsm.observed()),
@@ -92,51 +100,53 @@ class SupervisorCalls:
         }
 
     def _repair(self, _: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Restart the HSM processes and client hosts that have died."""
         self._fleet.repair()
         start_hosts(self._lab, self._clients)
         self._fleet.wait_started(SETTLE_SECONDS)
         return {}
 
-    def _activate(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _activate(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
         """Activate the HSMs as `cloudhsm-cli cluster activate` does, then the cluster."""
-        cluster_id = str(wanted["cluster_id"])
+        cluster_id = str(request["cluster_id"])
         passwords = {user: self._password(user) for user in (CRYPTO_USER, *self._workload.users)}
         self._fleet.activate(cluster_id, self._password("admin"), passwords)
         self._service.activate(cluster_id)
         return {}
 
-    def _seed(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        hsm = self._fleet.hsm(wanted["hsm_id"])
-        made = write_seed_keys(hsm.folder, CRYPTO_USER, wanted["count"])
+    def _seed(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Create the missing sample keys on an HSM, and report them for replication."""
+        hsm = self._fleet.hsm(request["hsm_id"])
+        created_keys = write_seed_keys(hsm.folder, CRYPTO_USER, request["count"])
         try:
-            return {"made": self._fleet.events.report_seeded(hsm.place, CRYPTO_USER, made)}
+            return {"made": self._fleet.events.report_seeded(hsm.place, CRYPTO_USER, created_keys)}
         except OSError as error:
             raise DeviceError("cannot write the seed keys", reason(error), "hsmctl lab status") from error
 
-    def _equip(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Configure HSM addresses and customer CA on the client hosts, and start the applications."""
-        cluster_id = str(wanted["cluster_id"])
+    def _equip(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Configure the client hosts for a cluster, generate the demo's history, and start the workload."""
+        cluster_id = str(request["cluster_id"])
         places = [hsm.place for hsm in self._fleet.hsms()]
         addresses = sorted(place.address for place in places if place.cluster_id == cluster_id)
-        authority = self._lab.ca / "customer-ca.pem"
-        if addresses and authority.exists():
+        customer_ca = self._lab.ca / "customer-ca.pem"
+        if addresses and customer_ca.exists():
             for host in self._clients:
-                configure(host.installation, cluster_id, addresses, authority.read_bytes())
+                configure(host.installation, cluster_id, addresses, customer_ca.read_bytes())
             self._history.catch_up(cluster_id)
-            self._workload.start(cluster_id, authority)
+            self._workload.start(cluster_id, customer_ca)
         return {}
 
-    def _harden(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Harden a cluster, and name the admins' keys in the lab's own context."""
-        hsms = [hsm for hsm in self._fleet.hsms() if hsm.place.cluster_id == wanted["cluster_id"]]
+    def _harden(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Give a cluster MFA, quorums and mutual TLS, and add the admins' keys to the settings of `--lab`."""
+        hsms = [hsm for hsm in self._fleet.hsms() if hsm.place.cluster_id == request["cluster_id"]]
         harden(self._lab, hsms, self._clients, self._password)
         if configuration := LabConfiguration.read(self._lab):
             write_context(self._lab, configuration, self._clients)
         return {}
 
-    def _slow_down(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _slow_down(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
         """Store the factor of the delays, and rewrite the credential helper and the SSH configuration for it."""
-        profile = SlowProfile(wanted["factor"])
+        profile = SlowProfile(request["factor"])
         profile.write(self._lab.aws)
         for host in self._clients:
             profile.write(host.installation.root)
@@ -148,27 +158,31 @@ class SupervisorCalls:
         self._stopping.set()
         return {}
 
-    def _inject(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        heal = wanted["heal"]
-        fault = new_fault(**{name: value for name, value in wanted.items() if name != "heal"})
-        injected = self._injector.inject(fault, heal)
+    def _inject(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        heal_seconds = request["heal"]
+        fault = new_fault(**{name: value for name, value in request.items() if name != "heal"})
+        injected = self._injector.inject(fault, heal_seconds)
         self._sampler.measure_again()
         return injected.described()
 
-    def _clear(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        cleared = self._injector.clear(wanted["fault_id"])
+    def _clear(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        cleared = self._injector.clear(request["fault_id"])
         self._sampler.measure_again()
         return {"cleared": [fault.described() for fault in cleared]}
 
-    def _clone_for(self, wanted: Mapping[str, Any]) -> Mapping[str, Any]:
-        order = CloneOrder(name=wanted["name"], out=wanted["out"], **wanted["user"])
+    def _clone_for(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Copy a crypto user's keys for another program, with a PIN that is short enough for libp11."""
+        order = CloneOrder(name=request["name"], out=request["out"], **request["user"])
         password = self._password(CRYPTO_USER)
         if len(f"{CRYPTO_USER}:{password}".encode()) > _LONGEST_PIN:
             password = secrets.token_urlsafe(_PASSWORD_BYTES)
         return self._fleet.cloner.clone_for(order, f"{CRYPTO_USER}:{password}").described()
 
     def _password(self, user: str) -> str:
-        """The password of a user in this lab, created when it is first needed. hsmctl saves one with a line end."""
+        """Return a user's password, and generate it on first use.
+
+        A final newline is removed, because hsmctl writes one when it saves a changed password to the file.
+        """
         path = self._lab.secret(user)
         if not path.exists():
             write_private(path, secrets.token_urlsafe(_PASSWORD_BYTES).encode())

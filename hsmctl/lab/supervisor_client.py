@@ -1,4 +1,8 @@
-"""Client for the supervisor's control calls, used by the lab's commands."""
+"""The HTTP client with which the lab's commands call the supervisor, the daemon that runs the emulator.
+
+`find_supervisor` reads the supervisor's port and secret token from the lab's folder. `SupervisorClient.call` then sends
+a "control call": a named request with JSON arguments, which `supervisor_calls.py` handles.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ class SupervisorClient:
             Unreachable: the supervisor does not answer.
         """
         try:
-            status, answer = _request(
+            status, answer = _send_request(
                 self.port, "POST", name, _CALL_SECONDS, {"X-Hsmctl-Token": self.token}, json.dumps(arguments)
             )
         except (OSError, http.client.HTTPException, ValueError) as error:
@@ -43,22 +47,26 @@ class SupervisorClient:
 
 
 def find(lab: LabFolder) -> SupervisorClient | None:
-    """Find the running supervisor: the process that wrote supervisor.json must answer with its own pid."""
+    """Return a client of the lab's supervisor, or None if none is running.
+
+    `supervisor.json` may be stale, so the process on its port must answer with the pid that the file names.
+    """
     try:
-        found = json.loads(lab.supervisor.read_text())
+        process_record = json.loads(lab.supervisor.read_text())
         token = json.loads(lab.configuration.read_text())["control_token"]
-        status, answer = _request(found["port"], "GET", "health", _HEALTH_SECONDS, {})
+        status, answer = _send_request(process_record["port"], "GET", "health", _HEALTH_SECONDS, {})
     except (OSError, http.client.HTTPException, ValueError):
         return None
-    if status != http.client.OK or answer.get("pid") != found["pid"]:
+    if status != http.client.OK or answer.get("pid") != process_record["pid"]:
         return None
-    return SupervisorClient(found["pid"], found["port"], token)
+    return SupervisorClient(process_record["pid"], process_record["port"], token)
 
 
-def _request(
-    port: int, method: str, name: str, seconds: float, headers: Mapping[str, str], body: str | None = None
+def _send_request(
+    port: int, method: str, name: str, timeout: float, headers: Mapping[str, str], body: str | None = None
 ) -> tuple[int, Mapping[str, Any]]:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=seconds)
+    """Send the control call `name`, and return the HTTP status and the JSON reply."""
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
     try:
         connection.request(method, f"/_hsmctl/{name}", body, headers)
         response = connection.getresponse()

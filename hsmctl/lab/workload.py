@@ -1,4 +1,8 @@
-"""The applications of a busy lab. They connect to the HSMs as any client does, so faults affect them too."""
+"""The sample applications of `lab up --workload`, which keep creating, using and deleting keys on the lab's HSMs.
+
+They run as threads of the lab's daemon and give checks and metrics a cluster that changes. They connect to the HSMs as
+any client does, so injected faults affect them too.
+"""
 
 from __future__ import annotations
 
@@ -20,18 +24,18 @@ from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.fleet import Fleet
 from hsmctl.lab.hsm.object_file import CKO_SECRET_KEY
 
-_APPLICATIONS = {CRYPTO_USER: "orders", OTHER_USER: "batch"}
-"""The name of each user's application; the labels of its keys begin with it."""
+_APPLICATION_NAMES = {CRYPTO_USER: "orders", OTHER_USER: "batch"}
+"""The name of each crypto user's application. The labels of the application's keys begin with it."""
 _CONNECT_SECONDS = 5.0
 _FIRST_COPY_SECONDS = 0.3
 """Time for the master key to reach the other HSMs, unless copies are slowed down."""
 _SESSION_SECONDS = 20.0
-"""An application ends its oldest session at most this often; the session's key ends with it."""
-_MOST_KEYS = 50
-"""Short-lived keys of an application, above which it deletes one whenever it can."""
+"""The shortest interval at which an application closes its oldest session, and with it one session key."""
+_MAX_JOB_KEYS = 50
+"""An application with more short-lived keys than this deletes one whenever it can."""
 _BLOCK = bytes(16).hex()
-_ENCRYPT = {"how": "encrypt", "data": _BLOCK, "mechanism": {"name": "AES_CBC", "iv": _BLOCK}}
-_ATTRIBUTES = {
+_ENCRYPT_ARGUMENTS = {"how": "encrypt", "data": _BLOCK, "mechanism": {"name": "AES_CBC", "iv": _BLOCK}}
+_KEY_ATTRIBUTES = {
     **dict.fromkeys(("encrypt", "decrypt", "sensitive"), "true"),
     **dict.fromkeys(("sign", "verify", "wrap", "unwrap", "derive"), "false"),
 }
@@ -55,11 +59,11 @@ class Workload:
     def users(self) -> tuple[str, ...]:
         """The crypto users that the applications need."""
         if self._options.key_changes:
-            return tuple(_APPLICATIONS)
+            return tuple(_APPLICATION_NAMES)
         return ()
 
     def start(self, cluster_id: str, customer_ca: Path) -> None:
-        """Start the applications on this cluster, unless they run."""
+        """Start the applications on this cluster, unless they are already running or the lab has none."""
         if self.is_running or not self.users:
             return
         self.is_running = True
@@ -74,15 +78,20 @@ class Workload:
                 lambda: self._addresses(cluster_id),
                 self._options.copy_time,
             )
-            threading.Thread(target=self._run, args=(application,), name=f"workload {user}", daemon=True).start()
+            threading.Thread(
+                target=self._run_application, args=(application,), name=f"workload {user}", daemon=True
+            ).start()
 
     def stop(self) -> None:
         """Let each application end after its current step."""
         self._stopping.set()
 
-    def _run(self, application: Application) -> None:
-        """Step at random moments, at the wanted rate on average, however long a step takes."""
-        steps_per_second = self._options.key_changes / 3600 / len(_APPLICATIONS)
+    def _run_application(self, application: Application) -> None:
+        """Run an application's steps at random moments until the workload stops.
+
+        The average rate is that of the option `key_changes`, however long a step takes.
+        """
+        steps_per_second = self._options.key_changes / 3600 / len(_APPLICATION_NAMES)
         application.step()
         due = time.monotonic() + random.expovariate(steps_per_second)
         if not self._stopping.wait(_FIRST_COPY_SECONDS):
@@ -92,7 +101,7 @@ class Workload:
             application.step()
 
     def _addresses(self, cluster_id: str) -> list[str]:
-        """The HSMs that a client would discover and that can answer."""
+        """Return the addresses of the cluster's HSMs whose process is running and not frozen."""
         return [
             hsm.place.address
             for hsm in self._fleet.hsms()
@@ -101,6 +110,8 @@ class Workload:
 
 
 class _TokenKey(NamedTuple):
+    """A short-lived token key: its key-reference, and when it was created on the monotonic clock."""
+
     reference: str
     created: float
 
@@ -108,11 +119,14 @@ class _TokenKey(NamedTuple):
 class _Session(NamedTuple):
     connection: HsmConnection
     key_handle: int
-    """Its session key."""
+    """The handle of the session key that was created in this session."""
 
 
 class Application:
-    """Holds a session with each HSM, keeps the key `NAME-master`, and creates and deletes keys `NAME-job-…`."""
+    """One sample application, which holds a session with each HSM.
+
+    It keeps a permanent key `NAME-master`, and creates and deletes short-lived keys `NAME-job-…`.
+    """
 
     def __init__(
         self, user: str, password: str, cluster: ClusterEntry, addresses: Callable[[], Sequence[str]], copy_time: float
@@ -122,9 +136,9 @@ class Application:
         self._cluster = cluster
         self._addresses = addresses
         self._copy_time = copy_time
-        self._master_label = f"{_APPLICATIONS[user]}-master"
+        self._master_label = f"{_APPLICATION_NAMES[user]}-master"
         self._master_key = {"class": CKO_SECRET_KEY, "id": "", "label": self._master_label.encode().hex()}
-        self._job_prefix = f"{_APPLICATIONS[user]}-job-"
+        self._job_prefix = f"{_APPLICATION_NAMES[user]}-job-"
         self._sessions: dict[str, _Session] = {}
         """By address, oldest first."""
         self._refused_by: set[str] = set()
@@ -141,17 +155,18 @@ class Application:
         session = random.choice(list(self._sessions.values()))  # noqa: S311 - it balances load
         try:
             if not self._has_master:
-                self._take_over(session.connection)
+                self._adopt_existing_keys(session.connection)
                 return
-            self._change_key(session.connection)
-            session.connection.ask("bench", handle=session.key_handle, seconds=0.001, **_ENCRYPT)
-            session.connection.ask("use", key=self._master_key, **_ENCRYPT)
+            self._create_or_delete_job_key(session.connection)
+            session.connection.ask("bench", handle=session.key_handle, seconds=0.001, **_ENCRYPT_ARGUMENTS)
+            session.connection.ask("use", key=self._master_key, **_ENCRYPT_ARGUMENTS)
         except Refusal as refusal:
             _log.warning("%s: %s refused: %s", self._user, session.connection.host, refusal)
         except Disconnected:
             self._end_session(session.connection.host)
 
     def _renew_sessions(self) -> None:
+        """Close the sessions of vanished HSMs and now and then the oldest one; open the missing ones."""
         addresses = self._addresses()
         for address in self._sessions.keys() - set(addresses):
             self._end_session(address)
@@ -182,7 +197,7 @@ class Application:
             session.connection.close()
         self._session_ended = time.monotonic()
 
-    def _take_over(self, connection: HsmConnection) -> None:
+    def _adopt_existing_keys(self, connection: HsmConnection) -> None:
         """Find the keys of an earlier run on any HSM, and create the master key if there is none."""
         labels = {
             key["reference"]: key["attributes"]["label"]
@@ -195,21 +210,21 @@ class Application:
             _TokenKey(reference, now) for reference, label in labels.items() if label.startswith(self._job_prefix)
         )
         if self._master_label not in labels.values():
-            _generate(connection, self._master_label)
+            _generate_key(connection, self._master_label)
         self._has_master = True
 
-    def _change_key(self, connection: HsmConnection) -> None:
-        if self._may_delete() and (len(self._job_keys) > _MOST_KEYS or secrets.randbelow(2)):
-            self._delete(self._job_keys.popleft().reference)
+    def _create_or_delete_job_key(self, connection: HsmConnection) -> None:
+        if self._may_delete() and (len(self._job_keys) > _MAX_JOB_KEYS or secrets.randbelow(2)):
+            self._delete_key(self._job_keys.popleft().reference)
         else:
-            reference = _generate(connection, self._job_prefix + secrets.token_hex(4))
+            reference = _generate_key(connection, self._job_prefix + secrets.token_hex(4))
             self._job_keys.append(_TokenKey(reference, time.monotonic()))
 
     def _may_delete(self) -> bool:
-        """Whether the oldest key has had time to reach every HSM."""
+        """Return whether the oldest short-lived key has had time to reach every HSM."""
         return bool(self._job_keys) and time.monotonic() - self._job_keys[0].created > self._copy_time + 1
 
-    def _delete(self, reference: str) -> None:
+    def _delete_key(self, reference: str) -> None:
         """Delete a key on every HSM, as the client does."""
         for address, session in list(self._sessions.items()):
             try:
@@ -220,7 +235,7 @@ class Application:
                 self._end_session(address)
 
 
-def _generate(connection: HsmConnection, label: str) -> str:
+def _generate_key(connection: HsmConnection, label: str) -> str:
     """Generate an AES token key; returns its key-reference."""
     answer = connection.ask(
         "key generate",
@@ -229,6 +244,6 @@ def _generate(connection: HsmConnection, label: str) -> str:
         label=label.encode().hex(),
         id="",
         extractable=False,
-        attributes={"secret-key": _ATTRIBUTES},
+        attributes={"secret-key": _KEY_ATTRIBUTES},
     )
     return str(answer["references"]["secret-key"])
