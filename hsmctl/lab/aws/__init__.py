@@ -1,1 +1,5 @@
-"""The emulated AWS services."""
+"""The AWS services of the lab, the local CloudHSM emulator.
+
+`gateway.py` receives the HTTP requests, and `router.py` passes each to the lab's own CloudHSM, KMS or network
+operations, or else to the library moto.
+"""

@@ -1,6 +1,11 @@
-"""The audit log of an HSM under a busy application. Its million entries a day are computed, not stored.
+"""The audit log of an emulated HSM under heavy load, for the fault `logs-busy`.
 
-For each request the application logs in, unwraps a session key, and closes its session, which ends the key.
+A fictitious application adds a million entries a day. They are computed on demand, and interleaved by time with the
+stored, real entries. `log_search.py` answers FilterLogEvents from the result.
+
+Each request of the application logs three entries: a login, the unwrapping of a session key, and the closing of the
+session. An entry's `kind` is its index among these three, its `number` is its index among all computed entries, and its
+`position` is its index in the merged log.
 """
 
 from __future__ import annotations
@@ -15,19 +20,23 @@ from hsmctl.lab.aws.log_patterns import TermPattern
 from hsmctl.lab.hsm.audit_log import HsmLogEntry, session_key_request
 
 _MICROSECONDS_APART = 86_400
-_SESSIONS = 60_000
+_HANDLE_CYCLE = 60_000
 """After this many requests, the handles of sessions and keys are used again."""
-_LONGEST_HANDLE = 8
-_REQUEST = session_key_request("web_cu")
+_MAX_HANDLE_DIGITS = 8
+_ENTRY_TEMPLATES = session_key_request("web_cu")
 _SEQUENCE = re.compile(r"(?<=Sequence No : )\w+")
 _DIGIT = re.compile(r"[0-9a-f]")
 
 
 class BusyLog:
-    """The stored entries of an HSM between those of the application, all numbered without gaps."""
+    """The stored and the computed entries of one HSM, merged by time and numbered without gaps."""
 
     def __init__(self, stored: Sequence[HsmLogEntry], since: int, until: int) -> None:
-        """Let the application work from `since` to `until`, in milliseconds; `stored` is sorted by time."""
+        """Merge the stored entries, which are sorted by time, with those of the application.
+
+        The application runs from `since` to `until`, in milliseconds since the epoch. If the two are equal, the log has
+        only the stored entries.
+        """
         self._stored = stored
         self._since = since
         self._computed = range(max(0, (until - since) * 1000 // _MICROSECONDS_APART))
@@ -37,7 +46,7 @@ class BusyLog:
         ]
 
     def positions(self, since: int, until: int) -> range:
-        """Return the positions of the entries of a period, which includes both ends."""
+        """Return the positions of the entries from `since` to `until` (milliseconds, both included)."""
         first = bisect_left(self._computed, since, key=self._milliseconds)
         first += bisect_left(self._stored, since, key=_time_of)
         end = bisect_right(self._computed, until, key=self._milliseconds)
@@ -45,7 +54,7 @@ class BusyLog:
         return range(first, end)
 
     def matching(self, positions: range, pattern: TermPattern) -> Iterator[tuple[int, HsmLogEntry]]:
-        """Yield the entries at these positions that match, in the order of the positions."""
+        """Yield the position and entry of each match of the pattern, in the order of `positions`."""
         kinds = self._matching_kinds(positions, pattern)
         candidates: Sequence[int] = positions
         if not kinds:
@@ -55,55 +64,57 @@ class BusyLog:
             number = position - stored_before
             if self._stored_positions[stored_before : stored_before + 1] == [position]:
                 entry = self._stored_entry(stored_before, position)
-            elif number % len(_REQUEST) in kinds:
-                entry = HsmLogEntry(self._milliseconds(number), self._text(number, position))
+            elif number % len(_ENTRY_TEMPLATES) in kinds:
+                entry = HsmLogEntry(self._milliseconds(number), self._computed_text(number, position))
             else:
                 continue
             if pattern.matches(entry.text):
                 yield position, entry
 
     def _stored_entry(self, index: int, position: int) -> HsmLogEntry:
+        """Return a stored entry; if there are computed entries too, its position is its sequence number."""
         entry = self._stored[index]
         if not self._computed:
             return entry
         return HsmLogEntry(entry.milliseconds, _SEQUENCE.sub(f"{position:#x}", entry.text))
 
     def _milliseconds(self, number: int) -> int:
-        return self._microseconds(number) // 1000
+        return self._computed_microseconds(number) // 1000
 
-    def _microseconds(self, number: int) -> int:
+    def _computed_microseconds(self, number: int) -> int:
         return self._since * 1000 + number * _MICROSECONDS_APART
 
-    def _text(self, number: int, position: int) -> str:
-        microseconds = self._microseconds(number)
-        request, kind = divmod(number, len(_REQUEST))
-        return _REQUEST[kind].format(
-            time=f"{_second(microseconds // 10**6)}.{microseconds % 10**6:06}, usecs:{microseconds}",
+    def _computed_text(self, number: int, position: int) -> str:
+        microseconds = self._computed_microseconds(number)
+        request, kind = divmod(number, len(_ENTRY_TEMPLATES))
+        return _ENTRY_TEMPLATES[kind].format(
+            time=f"{_format_second(microseconds // 10**6)}.{microseconds % 10**6:06}, usecs:{microseconds}",
             sequence=hex(position),
-            session=hex(0xF000000 + request % _SESSIONS),
-            key=0x1000000 + request % _SESSIONS,
+            session=hex(0xF000000 + request % _HANDLE_CYCLE),
+            key=0x1000000 + request % _HANDLE_CYCLE,
         )
 
     def _matching_kinds(self, positions: range, pattern: TermPattern) -> set[int]:
-        """Return the kinds of entry that may match at these positions, so that the others need not be computed."""
+        """Return the kinds of computed entry that may match at these positions, so that the rest is skipped."""
         if not self._computed or not positions:
             return set()
         first, last = sorted((positions[0], positions[-1]))
         times = ""
         if any(map(_is_long_number, (*pattern.required, *pattern.alternatives))):
-            start = self._microseconds(first - len(self._stored))
-            end = self._microseconds(last + 1)
+            start = self._computed_microseconds(first - len(self._stored))
+            end = self._computed_microseconds(last + 1)
             times = str(list(range(start, end, _MICROSECONDS_APART)))
 
         def may_have(kind: int, term: str) -> bool:
+            """Return whether the term may occur in this kind of entry, with all hex digits as wildcards."""
             if _is_long_number(term):
                 return term in times
-            shapes = "".join(_DIGIT.sub("0", self._text(kind, 16**digits)) for digits in range(8))
+            shapes = "".join(_DIGIT.sub("0", self._computed_text(kind, 16**digits)) for digits in range(8))
             return _DIGIT.sub("0", term) in shapes
 
         return {
             kind
-            for kind, template in enumerate(_REQUEST)
+            for kind, template in enumerate(_ENTRY_TEMPLATES)
             if not any(term in template for term in pattern.excluded)
             and all(may_have(kind, term) for term in pattern.required)
             and (not pattern.alternatives or any(may_have(kind, term) for term in pattern.alternatives))
@@ -111,8 +122,8 @@ class BusyLog:
 
 
 def _is_long_number(term: str) -> bool:
-    """Return whether only the time of a computed entry has so many digits."""
-    return term.isdecimal() and len(term) > _LONGEST_HANDLE
+    """Return whether the term is a number so long that it can only be part of a timestamp."""
+    return term.isdecimal() and len(term) > _MAX_HANDLE_DIGITS
 
 
 def _time_of(entry: HsmLogEntry) -> int:
@@ -120,5 +131,5 @@ def _time_of(entry: HsmLogEntry) -> int:
 
 
 @lru_cache(maxsize=16)
-def _second(seconds: int) -> str:
+def _format_second(seconds: int) -> str:
     return strftime("%m/%d/%y %H:%M:%S", gmtime(seconds))

@@ -1,7 +1,8 @@
-"""AWS's protocol smithy-rpc-v2-cbor, which Go clients and Terraform use: translated to JSON 1.1 and back.
+"""Translates AWS's protocol smithy-rpc-v2-cbor, which Go clients and Terraform use, to JSON 1.1 and back.
 
-A request names service and operation in its path, and has its input as CBOR
-(smithy.io, "Smithy RPC v2 CBOR protocol"). So every service that answers JSON 1.1 answers this protocol, too.
+A CBOR request names its service and operation in the path, and has its input as CBOR in the body (smithy.io, "Smithy
+RPC v2 CBOR protocol"). The lab's HTTP endpoint translates it before routing and translates the answer back, so every
+emulated service that speaks JSON 1.1 speaks this protocol too.
 """
 
 from __future__ import annotations
@@ -19,49 +20,60 @@ import cbor2
 from hsmctl.lab.aws.json_model import JsonModel
 from hsmctl.lab.aws.protocol import Answer, AwsError, Call
 
-_PROTOCOL = {"smithy-protocol": "rpc-v2-cbor"}
-"""The header of requests and answers."""
+_PROTOCOL_HEADER = {"smithy-protocol": "rpc-v2-cbor"}
+"""The header that marks a request or an answer as CBOR."""
 _PATH = re.compile(r"/service/([^/]+)/operation/([^/]+)")
 _MODELS = {
     "cloudhsm": ("cloudhsmv2", "2017-04-28"),
     "directconnect": ("directconnect", "2012-10-25"),
     "monitoring": ("cloudwatch", "2010-08-01"),
 }
-"""Service and version of the models that have this protocol, by signing name."""
+"""The name and API version of botocore's model for each service with this protocol, by SigV4 signing name."""
 
 
 def speaks_cbor(headers: Mapping[str, str]) -> bool:
-    """Whether a request with these headers has this protocol."""
-    return _PROTOCOL.items() <= headers.items()
+    """Return whether a request with these headers uses the CBOR protocol."""
+    return _PROTOCOL_HEADER.items() <= headers.items()
 
 
 class CborProtocol:
-    """Translates requests and answers."""
+    """Translates requests from CBOR to JSON 1.1, and their answers back."""
 
     def __init__(self) -> None:
         self._models: dict[str, JsonModel] = {}
 
     def request(self, call: Call) -> Call:
-        """The request in JSON 1.1."""
-        path = _PATH.fullmatch(call.path)
-        if path is None:
+        """Translate a CBOR request to JSON 1.1; raise AwsError if its path or body is invalid."""
+        path_match = _PATH.fullmatch(call.path)
+        if path_match is None:
             raise AwsError("UnknownOperationException", f"No operation has the path {call.path}", 404)
         try:
             body = _json(call.body) if call.body else b"{}"
         except (cbor2.CBORDecodeError, TypeError, ValueError) as error:
             raise AwsError("SerializationException", "The request is not CBOR") from error
-        kept = {name: value for name, value in call.headers.items() if name not in (*_PROTOCOL, "accept")}
-        headers = {**kept, "content-type": "application/x-amz-json-1.1", "x-amz-target": ".".join(path.groups())}
+        other_headers = {
+            name: value for name, value in call.headers.items() if name not in (*_PROTOCOL_HEADER, "accept")
+        }
+        headers = {
+            **other_headers,
+            "content-type": "application/x-amz-json-1.1",
+            "x-amz-target": ".".join(path_match.groups()),
+        }
         return replace(call, headers={**headers, "content-length": str(len(body))}, body=body, path="/")
 
     def answer(self, answer: Answer, call: Call | None = None) -> Answer:
-        """An answer in JSON 1.1 as CBOR; `call` is the request in JSON 1.1, which says how to read it."""
+        """Translate a JSON 1.1 answer to CBOR.
+
+        Args:
+            call: The translated request. Its operation tells which members are timestamps or bytes. None if the request
+                was refused before it was translated.
+        """
         result = json.loads(answer.body or b"{}")
         if answer.status >= 400:
             result = {"__type": result.get("__type", ""), "message": result.get("Message", result.get("message", ""))}
         elif call and call.service in _MODELS:
             result = self._model(call.service).typed(call.operation, result)
-        headers = {**answer.headers, **_PROTOCOL}
+        headers = {**answer.headers, **_PROTOCOL_HEADER}
         body = cbor2.dumps(result, datetime_as_timestamp=True)
         return replace(answer, body=body, content_type="application/cbor", headers=headers)
 
@@ -72,7 +84,7 @@ class CborProtocol:
 
 
 def _json(body: bytes) -> bytes:
-    """The one CBOR value of a body as JSON."""
+    """Convert a body that is exactly one CBOR value to JSON."""
     stream = BytesIO(body)
     value = cbor2.load(stream)
     if stream.read(1):
@@ -81,7 +93,7 @@ def _json(body: bytes) -> bytes:
 
 
 def _json_value(value: object) -> str | float | None:
-    """A value that only CBOR has, as JSON 1.1 writes it."""
+    """Return the JSON 1.1 form of a CBOR value that JSON has no type for."""
     if isinstance(value, bytes):
         return b64encode(value).decode()
     if isinstance(value, datetime):

@@ -1,7 +1,8 @@
-"""The emulated CloudHSMv2 service, with every operation of the service model.
+"""The lab's emulation of the AWS CloudHSMv2 API, with every operation of botocore's service model.
 
-Operations run one at a time. Before each, due state changes are applied; the state file is written before the answer is
-sent.
+`CloudHsm` validates each request and dispatches it to a function in one of the `cloudhsm_*.py` files. Operations run
+one at a time. There are no timers: state changes that have become due are applied before each operation. The state file
+is written before the answer is sent.
 """
 
 from __future__ import annotations
@@ -80,17 +81,24 @@ OPERATIONS: Mapping[str, Operation] = {
 
 
 class CloudHsm:
-    """The service; its signing name is `cloudhsm`.
+    """The emulated CloudHSMv2 service; its SigV4 signing name is `cloudhsm`.
 
-    Its state is in `aws/cloudhsm.json` of the lab's folder, its root certificates in `pki/` (`aws-root.pem` and
-    `manufacturer-root.pem`, created with the first HSM). `clock` gives seconds since the epoch; each state change takes
-    `delay` seconds. The constructor repeats requests to create or delete HSMs that an interrupted service may not have
-    made.
+    Its state is in `aws/cloudhsm.json` of the lab's folder, and its root certificates are `aws-root.pem` and
+    `manufacturer-root.pem` in `pki/`, created with the first HSM at the latest.
     """
 
     def __init__(
         self, folder: LabFolder, vpc: LabVpc, processes: Fleet, clock: Callable[[], float], delay: float
     ) -> None:
+        """Load the state, and repeat any start or removal of an HSM process that a crash interrupted.
+
+        Args:
+            folder: The lab's folder.
+            vpc: The lab's account, region and subnets.
+            processes: The manager of the HSM processes.
+            clock: Returns seconds since the epoch.
+            delay: Seconds that each state change takes.
+        """
         self._folder = folder
         self._vpc = vpc
         self._processes = processes
@@ -101,7 +109,7 @@ class CloudHsm:
         self._one_at_a_time = threading.Lock()
         self.find_subnets: FindSubnets = lambda region, names: {}  # noqa: ARG005 - the names of the type
         """Called before a cluster is created, without the lock, because EC2 in turn asks for the clusters."""
-        context = self._context(vpc.region)
+        context = self._create_context(vpc.region)
         delete_orphaned_contents(context)
         repeat_requests(context)
 
@@ -113,8 +121,8 @@ class CloudHsm:
         """
         operation = self._model.operation(call)
         request = self._model.request(operation, call.body)
-        made = self.find_subnets(call.region, request["SubnetIds"]) if operation == "CreateCluster" else {}
-        result = self._run(OPERATIONS[operation], call.region, request, made)
+        requested_subnets = self.find_subnets(call.region, request["SubnetIds"]) if operation == "CreateCluster" else {}
+        result = self._run(OPERATIONS[operation], call.region, request, requested_subnets)
         return self._model.answer(operation, result)
 
     def activate(self, cluster_id: str) -> None:
@@ -125,7 +133,7 @@ class CloudHsm:
             raise Conflict(f"{cluster_id} not activated", error.message) from error
 
     def clusters(self) -> list[ClusterRecord]:
-        """Copies of the current clusters of the lab's region, without deleted ones."""
+        """Return copies of the clusters in the lab's region, without the deleted ones."""
         return list(self._run(_existing_clusters, self._vpc.region, {})["Clusters"])
 
     def run_lab_operation(self, operation: Operation, request: Members) -> Members:
@@ -141,19 +149,22 @@ class CloudHsm:
         operation: Operation,
         region: str,
         request: Members,
-        made: Mapping[str, SubnetPlace] = MappingProxyType({}),
+        requested_subnets: Mapping[str, SubnetPlace] = MappingProxyType({}),
     ) -> Members:
-        """Apply due state changes, run one operation, and save the result."""
+        """Apply the due state changes, run one operation, and save the state.
+
+        `requested_subnets` has the VPC and zone of the subnets that a CreateCluster request names.
+        """
         with self._one_at_a_time:
-            context = replace(self._context(region), made=made)
+            context = replace(self._create_context(region), made=requested_subnets)
             apply_cluster_changes(context)
             apply_backup_changes(context)
             result = operation(context, request)
             self._state.save()
             return result
 
-    def _context(self, region: str) -> ServiceContext:
-        """The current state of a region, for one operation."""
+    def _create_context(self, region: str) -> ServiceContext:
+        """Return the context for one operation in a region, at the current time."""
         return ServiceContext(
             state=self._state,
             region=self._state.region(region),
@@ -167,6 +178,6 @@ class CloudHsm:
 
 
 def _existing_clusters(context: ServiceContext, _: Members) -> Members:
-    """Copies of the clusters that are not deleted."""
-    there = (cluster for cluster in context.region.clusters.values() if cluster.state is not ClusterState.DELETED)
-    return {"Clusters": [copy.deepcopy(cluster) for cluster in there]}
+    """Return copies of the clusters that are not deleted."""
+    clusters = (cluster for cluster in context.region.clusters.values() if cluster.state is not ClusterState.DELETED)
+    return {"Clusters": [copy.deepcopy(cluster) for cluster in clusters]}

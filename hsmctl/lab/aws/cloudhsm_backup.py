@@ -1,7 +1,8 @@
-"""Emulated backups and their resource policies: create, list, copy, delete, restore, expire and share.
+"""The backup operations of the lab's emulated CloudHSM API: create, list, copy, delete, restore, expire and share.
 
-A backup holds the contents of an ACTIVE HSM. Copies in other regions share these contents, which are deleted with the
-last copy.
+A function named after an API operation takes the members of the request and returns those of the answer; `cloudhsm.py`
+dispatches to it. A backup is a record plus its "contents", a folder with the users and keys of an ACTIVE HSM. Copies in
+other regions share that folder, which is deleted with the last copy.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ DAY = 86_400.0
 KEPT_DELETED = 3_600.0
 """Seconds for which deleted clusters and backups are still listed; AWS does not document the time."""
 
-_RESTORABLE = 7 * DAY
+_RESTORABLE_SECONDS = 7 * DAY
 _PAGE = 50
 _FILTERS: Mapping[str, Callable[[BackupRecord], str | None]] = {
     "backupIds": lambda backup: backup.backup_id,
@@ -54,20 +55,23 @@ def take_backup(context: ServiceContext, cluster: ClusterRecord) -> None:
 
 
 def repeat_backup(context: ServiceContext, request: Members) -> Members:
-    """Create the daily backup of a cluster that has not changed since its last one, whose contents it shares."""
+    """Add a daily backup that shares the contents of the cluster's last one. Used for the demo's history."""
     backups = context.region.backups
-    for last in [backup for backup in backups.values() if backup.cluster_id == request["ClusterId"]][-1:]:
+    for last_backup in [backup for backup in backups.values() if backup.cluster_id == request["ClusterId"]][-1:]:
         backup_id = new_id("backup")
-        backups[backup_id] = replace(last, backup_id=backup_id, created=context.now, since=context.now, tags={})
+        backups[backup_id] = replace(last_backup, backup_id=backup_id, created=context.now, since=context.now, tags={})
     return {}
 
 
 def backup_to_restore(context: ServiceContext, cluster: ClusterRecord) -> BackupRecord | None:
-    """The backup for a new HSM in a cluster without HSMs: its newest READY one, else the cluster's source backup."""
+    """Return the backup from which the first HSM of an empty cluster is restored, or None.
+
+    This is the cluster's newest READY backup, or else the backup that the cluster was created from.
+    """
     backups = context.region.backups
     source = backups.get(cluster.source_backup or "")
-    own = [backup for backup in backups.values() if backup.cluster_id == cluster.cluster_id]
-    ready = [backup for backup in (source, *own) if backup and backup.state is BackupState.READY]
+    cluster_backups = [backup for backup in backups.values() if backup.cluster_id == cluster.cluster_id]
+    ready = [backup for backup in (source, *cluster_backups) if backup and backup.state is BackupState.READY]
     if ready:
         return ready[-1]
     return None
@@ -83,13 +87,13 @@ def apply_backup_changes(context: ServiceContext) -> None:
             backup.state = BackupState.DELETED
             backup.since = context.now
         elif backup.state is BackupState.DELETED and backup.since + KEPT_DELETED <= context.now:
-            _remove(context, backup)
+            _remove_backup(context, backup)
     for cluster in context.region.clusters.values():
         _apply_retention(context, cluster)
 
 
 def delete_orphaned_contents(context: ServiceContext) -> None:
-    """Delete contents without a backup, left by a service that was interrupted before it saved the backup."""
+    """Delete the folders that no backup uses, left by a crash before the backup's record was saved."""
     folders = context.backups.iterdir() if context.backups.exists() else ()
     for folder in folders:
         if not context.state.holds(folder.name):
@@ -97,19 +101,19 @@ def delete_orphaned_contents(context: ServiceContext) -> None:
 
 
 def describe_backups(context: ServiceContext, request: Members) -> Members:
-    """DescribeBackups. `Shared` backups belong to other accounts, and the lab has only one account."""
+    """Answer DescribeBackups. `Shared` finds nothing, because the lab has only one account."""
     records = [] if request.get("Shared") else list(context.region.backups.values())
-    found = sorted(
+    matches = sorted(
         matching(request, records, _FILTERS),
         key=lambda item: (item[1].created, item[0]),
         reverse=not request.get("SortAscending"),
     )
-    shown, token = page(request, found, _PAGE)
-    return {"Backups": [_view(context, backup) for backup in shown], "NextToken": token}
+    backups, next_token = page(request, matches, _PAGE)
+    return {"Backups": [_view(context, backup) for backup in backups], "NextToken": next_token}
 
 
 def copy_backup_to_region(context: ServiceContext, request: Members) -> Members:
-    """CopyBackupToRegion. The copy gets a new id in the other region, which this answer does not contain."""
+    """Answer CopyBackupToRegion. The copy gets a new id, which the answer does not contain."""
     source = context.backup(request["BackupId"])
     destination = request["DestinationRegion"]
     if source.state is not BackupState.READY:
@@ -117,7 +121,7 @@ def copy_backup_to_region(context: ServiceContext, request: Members) -> Members:
     if destination == context.region.name or destination not in standard_regions():
         raise invalid(f"A backup of {context.region.name} cannot be copied to {destination}.")
     tags = checked_tags(request["TagList"]) if "TagList" in request else dict(source.tags)
-    copy = _copy(context, source, context.state.region(destination), tags)
+    copy = _add_copy(context, source, context.state.region(destination), tags)
     return {
         "DestinationBackup": {
             "CreateTimestamp": copy.created,
@@ -129,7 +133,7 @@ def copy_backup_to_region(context: ServiceContext, request: Members) -> Members:
 
 
 def delete_backup(context: ServiceContext, request: Members) -> Members:
-    """DeleteBackup: a READY backup is deleted after seven days."""
+    """Answer DeleteBackup: schedule a READY backup for deletion in seven days."""
     backup = context.backup(request["BackupId"])
     if backup.state is not BackupState.READY:
         raise invalid(f"Backup '{backup.backup_id}' is {backup.state.upper()}, not READY.")
@@ -138,7 +142,7 @@ def delete_backup(context: ServiceContext, request: Members) -> Members:
 
 
 def restore_backup(context: ServiceContext, request: Members) -> Members:
-    """RestoreBackup: cancel a pending deletion."""
+    """Answer RestoreBackup: cancel a pending deletion."""
     backup = context.backup(request["BackupId"])
     if backup.state is not BackupState.PENDING_DELETION:
         raise invalid(f"Backup '{backup.backup_id}' is {backup.state.upper()}, not PENDING_DELETION.")
@@ -149,20 +153,20 @@ def restore_backup(context: ServiceContext, request: Members) -> Members:
 
 
 def modify_backup_attributes(context: ServiceContext, request: Members) -> Members:
-    """ModifyBackupAttributes: exclude a backup from the retention policy, or include it again."""
+    """Answer ModifyBackupAttributes: exempt a backup from the retention policy, or end the exemption."""
     backup = context.backup(request["BackupId"])
     backup.never_expires = request["NeverExpires"]
     return {"Backup": _view(context, backup)}
 
 
-def _remove(context: ServiceContext, backup: BackupRecord) -> None:
+def _remove_backup(context: ServiceContext, backup: BackupRecord) -> None:
     """Remove a backup, and its contents unless a copy still uses them."""
     del context.region.backups[backup.backup_id]
     if not context.state.holds(backup.content):
         shutil.rmtree(context.backups / backup.content, ignore_errors=True)
 
 
-def _copy(
+def _add_copy(
     context: ServiceContext, source: BackupRecord, destination: RegionRecord, tags: dict[str, str]
 ) -> BackupRecord:
     """Create the record of a copy in another region."""
@@ -201,11 +205,11 @@ def _schedule_deletion(context: ServiceContext, backup: BackupRecord) -> None:
     """Schedule the deletion of a backup; until then it can be restored."""
     backup.state = BackupState.PENDING_DELETION
     backup.since = context.now
-    backup.deleted = context.now + _RESTORABLE
+    backup.deleted = context.now + _RESTORABLE_SECONDS
 
 
 def _view(context: ServiceContext, backup: BackupRecord) -> Members:
-    """A backup as DescribeBackups shows it."""
+    """Return a backup in the format of DescribeBackups."""
     return {
         "BackupId": backup.backup_id,
         "BackupArn": context.backup_arn(backup.backup_id),
@@ -225,29 +229,29 @@ def _view(context: ServiceContext, backup: BackupRecord) -> Members:
 
 
 def put_resource_policy(context: ServiceContext, request: Members) -> Members:
-    """PutResourcePolicy, for a READY backup. Policies are not enforced, because the lab has only one account."""
-    backup = _backup(context, request)
+    """Answer PutResourcePolicy for a READY backup. With only one account, policies are not enforced."""
+    backup = _find_backup_by_arn(context, request)
     if backup.state is not BackupState.READY:
         raise invalid(f"Backup '{backup.backup_id}' is {backup.state.upper()}, not READY.")
-    backup.policy = _policy(request)
+    backup.policy = _validate_policy(request)
     return {"ResourceArn": request["ResourceArn"], "Policy": backup.policy}
 
 
 def get_resource_policy(context: ServiceContext, request: Members) -> Members:
-    """GetResourcePolicy."""
-    return {"Policy": _present(_backup(context, request))}
+    """Answer GetResourcePolicy."""
+    return {"Policy": _require_policy(_find_backup_by_arn(context, request))}
 
 
 def delete_resource_policy(context: ServiceContext, request: Members) -> Members:
-    """DeleteResourcePolicy."""
-    backup = _backup(context, request)
-    policy = _present(backup)
+    """Answer DeleteResourcePolicy."""
+    backup = _find_backup_by_arn(context, request)
+    policy = _require_policy(backup)
     backup.policy = None
     return {"ResourceArn": request["ResourceArn"], "Policy": policy}
 
 
-def _backup(context: ServiceContext, request: Members) -> BackupRecord:
-    """The backup that a request names; only backups have policies (API reference, PutResourcePolicy)."""
+def _find_backup_by_arn(context: ServiceContext, request: Members) -> BackupRecord:
+    """Return the backup that `ResourceArn` names. Only backups have policies (API reference, PutResourcePolicy)."""
     arn = request.get("ResourceArn")
     if not arn:
         raise invalid("ResourceArn must be given.")
@@ -259,8 +263,8 @@ def _backup(context: ServiceContext, request: Members) -> BackupRecord:
     return context.backup(backup_id)
 
 
-def _policy(request: Members) -> str:
-    """The requested policy; it must be a JSON object with statements."""
+def _validate_policy(request: Members) -> str:
+    """Return the policy text of a request; raise AwsError unless it is a JSON object with statements."""
     text: str = request.get("Policy") or ""
     try:
         document = json.loads(text)
@@ -271,8 +275,8 @@ def _policy(request: Members) -> str:
     return text
 
 
-def _present(backup: BackupRecord) -> str:
-    """The backup's policy."""
+def _require_policy(backup: BackupRecord) -> str:
+    """Return the backup's resource policy; raise AwsError if it has none."""
     if backup.policy is None:
         raise not_found(f"Backup '{backup.backup_id}' has no resource policy.")
     return backup.policy

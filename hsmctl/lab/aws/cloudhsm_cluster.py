@@ -1,8 +1,9 @@
-"""Emulated clusters: create, list, initialize, activate, modify and delete.
+"""The cluster operations of the lab's emulated CloudHSM API: create, list, initialize, activate, modify, delete.
 
-hsmctl and the lab use the same rules for what is allowed in which state. AWS's quotas of 4 clusters and 6 HSMs are not
-enforced, so that larger estates can be emulated. A cluster created from a backup is ACTIVE without HSMs; its first HSM
-restores users and keys.
+Each operation takes the members of the request and returns those of the answer; `cloudhsm.py` dispatches to it. The lab
+uses hsmctl's own rules for what is allowed in which state. AWS's quotas of 4 clusters and 6 HSMs are not enforced, so
+that larger fleets can be emulated. A cluster that is created from a backup becomes ACTIVE without HSMs, and its first
+HSM restores the users and keys.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from hsmctl.lab.aws.json_model import Members
 HSM_TYPE = "hsm2m.medium"
 """The only HSM type that CloudHSM still creates (user guide, deprecation notifications)."""
 
-_PAGE = 25
+_PAGE_SIZE = 25
 _RETENTION_DAYS = range(7, 380)
 _DEFAULT_RETENTION = "90"
 _FILTERS: Mapping[str, Callable[[ClusterRecord], str | None]] = {
@@ -33,14 +34,14 @@ _FILTERS: Mapping[str, Callable[[ClusterRecord], str | None]] = {
 
 
 def create_cluster(context: ServiceContext, request: Members) -> Members:
-    """CreateCluster: a cluster without HSMs, optionally from a backup."""
+    """Answer CreateCluster: add a cluster without HSMs, optionally from a backup."""
     if request["HsmType"] != HSM_TYPE:
         raise invalid("Provided HsmType is not supported.")
     if "Mode" not in request:
         raise invalid(f"The mode must be given for HsmType {HSM_TYPE}.")
-    vpc_id, subnets = _subnets(context, request["SubnetIds"])
+    vpc_id, subnets = _resolve_subnets(context, request["SubnetIds"])
     dual_stack = request.get("NetworkType") == "DUALSTACK"
-    if dual_stack and not all(context.subnets[each].ipv6 for each in subnets.values()):
+    if dual_stack and not all(context.subnets[subnet_id].ipv6 for subnet_id in subnets.values()):
         raise invalid("The subnets have no IPv6 CIDR block.")
     cluster = ClusterRecord(
         cluster_id=new_id("cluster"),
@@ -50,27 +51,27 @@ def create_cluster(context: ServiceContext, request: Members) -> Members:
         security_group=new_ec2_id("sg"),
         subnets=subnets,
         dual_stack=dual_stack,
-        retention_days=_retention(request) or _DEFAULT_RETENTION,
+        retention_days=_parse_retention_days(request) or _DEFAULT_RETENTION,
         created=context.now,
         state=ClusterState.CREATE_IN_PROGRESS,
         since=context.now,
         tags=checked_tags(request.get("TagList", ())),
     )
     if "SourceBackupId" in request:
-        _inherit(context, cluster, request["SourceBackupId"])
+        _set_source_backup(context, cluster, request["SourceBackupId"])
     context.region.clusters[cluster.cluster_id] = cluster
-    return {"Cluster": _view(cluster)}
+    return {"Cluster": _describe_cluster(cluster)}
 
 
 def describe_clusters(context: ServiceContext, request: Members) -> Members:
-    """DescribeClusters: oldest first, including recently deleted ones."""
-    found = matching(request, list(context.region.clusters.values()), _FILTERS)
-    shown, token = page(request, found, _PAGE)
-    return {"Clusters": [_view(cluster) for cluster in shown], "NextToken": token}
+    """Answer DescribeClusters: oldest first, including recently deleted clusters."""
+    matches = matching(request, list(context.region.clusters.values()), _FILTERS)
+    clusters, next_token = page(request, matches, _PAGE_SIZE)
+    return {"Clusters": [_describe_cluster(cluster) for cluster in clusters], "NextToken": next_token}
 
 
 def initialize_cluster(context: ServiceContext, request: Members) -> Members:
-    """InitializeCluster with the signed cluster certificate and its trust anchor."""
+    """Answer InitializeCluster: verify the signed cluster certificate against its trust anchor and store it."""
     from hsmctl.lab.aws.cluster_certificates import check_signed_certificate
 
     cluster = context.cluster(request["ClusterId"])
@@ -97,52 +98,58 @@ def activate_cluster(context: ServiceContext, request: Members) -> Members:
 
 
 def modify_cluster(context: ServiceContext, request: Members) -> Members:
-    """ModifyCluster: change the backup retention. The lab has only one HSM type, so migration is refused."""
+    """Answer ModifyCluster: change the backup retention. Migration is refused, as the lab has one HSM type."""
     cluster = context.cluster(request["ClusterId"])
-    days = _retention(request)
+    days = _parse_retention_days(request)
     if "HsmType" in request:
-        other = request["HsmType"] != cluster.hsm_type
-        raise invalid("Provided HsmType is not supported." if other else f"The cluster is {cluster.hsm_type} already.")
+        is_other_type = request["HsmType"] != cluster.hsm_type
+        raise invalid(
+            "Provided HsmType is not supported." if is_other_type else f"The cluster is {cluster.hsm_type} already."
+        )
     if days is None:
         raise invalid("HsmType or BackupRetentionPolicy must be given.")
     if cluster.state is not ClusterState.ACTIVE:
         raise invalid(f"Cluster '{cluster.cluster_id}' is {cluster.state.upper()}, not ACTIVE.")
     cluster.retention_days = days
-    return {"Cluster": _view(cluster)}
+    return {"Cluster": _describe_cluster(cluster)}
 
 
 def delete_cluster(context: ServiceContext, request: Members) -> Members:
-    """DeleteCluster; the cluster must have no HSMs."""
+    """Answer DeleteCluster. The cluster must have no HSMs."""
     cluster = context.cluster(request["ClusterId"])
     if cluster.hsms:
         raise invalid(f"Cluster '{cluster.cluster_id}' still has HSMs; delete them first.")
     if cluster.state is ClusterState.DELETE_IN_PROGRESS:
         raise invalid(f"Cluster '{cluster.cluster_id}' is being deleted already.")
     set_state(context, cluster, ClusterState.DELETE_IN_PROGRESS)
-    return {"Cluster": _view(cluster)}
+    return {"Cluster": _describe_cluster(cluster)}
 
 
-def _subnets(context: ServiceContext, subnet_ids: Sequence[str]) -> tuple[str, dict[str, str]]:
-    """The VPC, and its subnets by zone; one subnet for each zone is allowed (API reference, CreateCluster)."""
-    vpcs = set[str]()
-    mapping = dict[str, str]()
+def _resolve_subnets(context: ServiceContext, subnet_ids: Sequence[str]) -> tuple[str, dict[str, str]]:
+    """Return the VPC of the subnets, and their ids by zone.
+
+    Raises AwsError unless they exist, are in one VPC of the lab's region, and are in different zones (API reference,
+    CreateCluster).
+    """
+    vpc_ids = set[str]()
+    subnet_ids_by_zone = dict[str, str]()
     for subnet_id in subnet_ids:
-        place = context.subnets.get(subnet_id)
-        if place is None:
+        subnet = context.subnets.get(subnet_id)
+        if subnet is None:
             raise invalid(f"The subnet ID '{subnet_id}' does not exist.")
-        if place.zone in mapping:
-            raise invalid(f"More than one subnet is in Availability Zone {place.zone}.")
-        mapping[place.zone] = subnet_id
-        vpcs.add(place.vpc_id)
-    if len(vpcs) > 1:
+        if subnet.zone in subnet_ids_by_zone:
+            raise invalid(f"More than one subnet is in Availability Zone {subnet.zone}.")
+        subnet_ids_by_zone[subnet.zone] = subnet_id
+        vpc_ids.add(subnet.vpc_id)
+    if len(vpc_ids) > 1:
         raise invalid("The subnets are in different VPCs.")
     if context.region.name != context.vpc.region:
         raise invalid(f"The lab has HSMs in {context.vpc.region} only.")
-    return vpcs.pop(), mapping
+    return vpc_ids.pop(), subnet_ids_by_zone
 
 
-def _retention(request: Members) -> str | None:
-    """The requested retention in days, or None."""
+def _parse_retention_days(request: Members) -> str | None:
+    """Return the backup retention of a request in days, or None if the request sets none."""
     policy = request.get("BackupRetentionPolicy")
     if policy is None:
         return None
@@ -152,8 +159,11 @@ def _retention(request: Members) -> str | None:
     return days
 
 
-def _inherit(context: ServiceContext, cluster: ClusterRecord, source: str) -> None:
-    """Take source and certificate of a new cluster from a backup (user guide, create-cluster-from-backup)."""
+def _set_source_backup(context: ServiceContext, cluster: ClusterRecord, source: str) -> None:
+    """Link a new cluster to its source backup, an id or ARN, and copy the backup's cluster certificate.
+
+    See the user guide, create-cluster-from-backup.
+    """
     backup = context.backup(source.rpartition("/")[2])
     if "/" in source and source != context.backup_arn(backup.backup_id):
         raise invalid(f"{source} is not a backup of this region and account.")
@@ -165,8 +175,8 @@ def _inherit(context: ServiceContext, cluster: ClusterRecord, source: str) -> No
     cluster.certificates = {"ClusterCertificate": backup.certificate}
 
 
-def _view(cluster: ClusterRecord) -> Members:
-    """A cluster as DescribeClusters shows it."""
+def _describe_cluster(cluster: ClusterRecord) -> Members:
+    """Return a cluster in the format of DescribeClusters."""
     return {
         "BackupPolicy": "DEFAULT",
         "BackupRetentionPolicy": {"Type": "DAYS", "Value": cluster.retention_days},

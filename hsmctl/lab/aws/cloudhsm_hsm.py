@@ -1,4 +1,9 @@
-"""Emulated HSMs: create and delete. Each is a process that listens on the HSM's address."""
+"""CreateHsm and DeleteHsm of the lab's emulated CloudHSM API.
+
+Both take the members of the request and return those of the answer; `cloudhsm.py` dispatches to them. An emulated HSM
+is a record in the service's state plus a process that listens on the HSM's address. The record is saved first, so that
+a restart can finish starting or removing the process.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +17,14 @@ from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.hsm_processes import ProcessState
 from hsmctl.lab.network.dual_stack import ipv6
 
-_REMEMBERED = 64
-"""How many former addresses a cluster avoids; a subnet has more."""
-_NAMES = {"HsmId": "hsm_id", "EniId": "eni_id", "EniIp": "address"}
-"""Parameters that identify the HSM in DeleteHsm."""
+_MAX_FORMER_ADDRESSES = 64
+"""How many addresses of deleted HSMs a cluster avoids reusing. A subnet has more addresses than this."""
+_FIELDS_BY_PARAMETER = {"HsmId": "hsm_id", "EniId": "eni_id", "EniIp": "address"}
+"""For each parameter of DeleteHsm that can identify the HSM, the matching field of `HsmRecord`."""
 
 
 def create_hsm(context: ServiceContext, request: Members) -> Members:
-    """CreateHsm. In an ACTIVE cluster the new HSM is a clone of another HSM, after a backup, or of a backup."""
+    """Answer CreateHsm. In an ACTIVE cluster this first takes a backup, then clones an HSM or restores a backup."""
     cluster = context.cluster(request["ClusterId"])
     _check_may_create(context, cluster, request["AvailabilityZone"])
     hsm = HsmRecord(
@@ -28,7 +33,7 @@ def create_hsm(context: ServiceContext, request: Members) -> Members:
         zone=request["AvailabilityZone"],
         subnet_id=cluster.subnets[request["AvailabilityZone"]],
         eni_id=new_ec2_id("eni"),
-        address=_address(context, cluster, request),
+        address=_choose_address(context, cluster, request),
         state=HsmState.CREATE_IN_PROGRESS,
         since=context.now,
     )
@@ -41,9 +46,9 @@ def create_hsm(context: ServiceContext, request: Members) -> Members:
 
 
 def delete_hsm(context: ServiceContext, request: Members) -> Members:
-    """DeleteHsm, by the id of the HSM or its network interface."""
+    """Answer DeleteHsm. The request names the HSM by its id, its network interface or its address."""
     cluster = context.cluster(request["ClusterId"])
-    hsm = _named(cluster, request)
+    hsm = _find_requested_hsm(cluster, request)
     if hsm.state is HsmState.DELETE_IN_PROGRESS:
         raise invalid(f"HSM '{hsm.hsm_id}' is being deleted already.")
     if cluster.state is ClusterState.INITIALIZE_IN_PROGRESS:
@@ -56,15 +61,15 @@ def delete_hsm(context: ServiceContext, request: Members) -> Members:
     hsm.state = HsmState.DELETE_IN_PROGRESS
     hsm.since = context.now
     hsm.message = ""
-    cluster.former_addresses = [*cluster.former_addresses, hsm.address][-_REMEMBERED:]
+    cluster.former_addresses = [*cluster.former_addresses, hsm.address][-_MAX_FORMER_ADDRESSES:]
     context.state.save()
-    if context.processes.state(hsm.hsm_id) is not ProcessState.GONE:  # one that could not be created has no process
+    if context.processes.state(hsm.hsm_id) is not ProcessState.GONE:  # a failed HSM has no process
         context.processes.remove(hsm.hsm_id)
     return {"HsmId": hsm.hsm_id}
 
 
 def hsm_view(cluster: ClusterRecord, hsm: HsmRecord) -> Members:
-    """An HSM as DescribeClusters shows it."""
+    """Return an HSM in the format of DescribeClusters."""
     return {
         "AvailabilityZone": hsm.zone,
         "ClusterId": cluster.cluster_id,
@@ -96,25 +101,28 @@ def _check_may_create(context: ServiceContext, cluster: ClusterRecord, zone: str
         raise invalid(f"Cluster '{cluster.cluster_id}' has neither an HSM nor a READY backup.")
 
 
-def _address(context: ServiceContext, cluster: ClusterRecord, request: Members) -> str:
-    """The requested address, or a free one of the zone's subnet; a zone without one of the lab's uses the first."""
+def _choose_address(context: ServiceContext, cluster: ClusterRecord, request: Members) -> str:
+    """Return the requested address, or else a free one in the zone's subnet; raise AwsError if it is not free.
+
+    In a zone where the lab has no subnet, the address comes from the subnet of the lab's first zone.
+    """
     zone = request["AvailabilityZone"]
-    wanted = request.get("IpAddress")
-    avoided = {*context.addresses, *(() if wanted else cluster.former_addresses)}
-    served = zone if zone in context.vpc.subnets else min(context.vpc.subnets)
-    address = context.processes.free_address(served, wanted, avoided)
+    requested_address = request.get("IpAddress")
+    avoided = {*context.addresses, *(() if requested_address else cluster.former_addresses)}
+    subnet_zone = zone if zone in context.vpc.subnets else min(context.vpc.subnets)
+    address = context.processes.free_address(subnet_zone, requested_address, avoided)
     if address is None:
-        what = f"The IP address {wanted} is not free" if wanted else "No IP address is free"
-        raise invalid(f"{what} in the subnet of {zone}.")
+        problem = f"The IP address {requested_address} is not free" if requested_address else "No IP address is free"
+        raise invalid(f"{problem} in the subnet of {zone}.")
     return address
 
 
-def _named(cluster: ClusterRecord, request: Members) -> HsmRecord:
-    """The HSM that a DeleteHsm request names."""
-    given = [name for name in _NAMES if name in request]
-    if len(given) != 1:
+def _find_requested_hsm(cluster: ClusterRecord, request: Members) -> HsmRecord:
+    """Return the HSM that a DeleteHsm request names."""
+    parameters = [name for name in _FIELDS_BY_PARAMETER if name in request]
+    if len(parameters) != 1:
         raise invalid("Exactly one of HsmId, EniId and EniIp must be given.")
     for hsm in cluster.hsms.values():
-        if getattr(hsm, _NAMES[given[0]]) == request[given[0]]:
+        if getattr(hsm, _FIELDS_BY_PARAMETER[parameters[0]]) == request[parameters[0]]:
             return hsm
-    raise not_found(f"Cluster '{cluster.cluster_id}' has no HSM {request[given[0]]}.")
+    raise not_found(f"Cluster '{cluster.cluster_id}' has no HSM {request[parameters[0]]}.")

@@ -1,4 +1,8 @@
-"""What all operations of the emulated CloudHSMv2 service share: their context, errors, filters and pages."""
+"""What the operations of the lab's emulated CloudHSM API share: their context, errors, filters and pagination.
+
+An operation is a function in one of the `cloudhsm_*.py` files. `cloudhsm.py` calls it with a `ServiceContext`, which
+gives access to the stored records and the HSM processes, and with the request's members (its JSON fields).
+"""
 
 from __future__ import annotations
 
@@ -17,6 +21,7 @@ if TYPE_CHECKING:
     from hsmctl.lab.hsm.fleet import Fleet
 
 INVALID = "CloudHsmInvalidRequestException"
+"""The error code for a request that CloudHSM refuses as invalid."""
 
 T = TypeVar("T")
 
@@ -39,11 +44,11 @@ class LabVpc:
     """The lab's region; other regions have no subnets, only copies of backups."""
     vpc_id: str
     subnets: Mapping[str, LabSubnet]
-    """By Availability Zone name."""
+    """The subnets by Availability Zone name."""
 
 
 class SubnetPlace(NamedTuple):
-    """Where a subnet is."""
+    """The VPC and zone of a subnet, and whether it has an IPv6 CIDR block."""
 
     vpc_id: str
     zone: str
@@ -51,26 +56,30 @@ class SubnetPlace(NamedTuple):
 
 
 FindSubnets = Callable[[str, Collection[str]], Mapping[str, SubnetPlace]]
-"""Those of the named subnets that users created in the EC2 of a region."""
+"""Takes a region and subnet ids, and returns those of the subnets that exist in the emulated EC2."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceContext:
-    """The context of one operation."""
+    """Everything that one operation can read or change."""
 
     state: State
+    """The records of all regions."""
     region: RegionRecord
+    """The records of the region that the request was sent to."""
     now: float
     """The time of the operation, in seconds since the epoch."""
     delay: float
     """Seconds that a state change takes."""
     vpc: LabVpc
     processes: Fleet
+    """The manager of the HSM processes."""
     pki: Path
+    """The folder with the emulated root CAs of AWS and the HSM manufacturer."""
     backups: Path
     """Folder with the contents of backups."""
     made: Mapping[str, SubnetPlace] = field(default_factory=dict)
-    """The subnets in the request that users created in EC2, by id."""
+    """The subnets of a CreateCluster request that exist in the emulated EC2, by id. Users may have created them."""
 
     @property
     def moment(self) -> datetime:
@@ -82,11 +91,11 @@ class ServiceContext:
         """The subnets in which a cluster can be created, by id."""
         if self.region.name != self.vpc.region:
             return self.made
-        own = {
+        lab_subnets = {
             subnet.subnet_id: SubnetPlace(self.vpc.vpc_id, zone, subnet.ipv6)
             for zone, subnet in self.vpc.subnets.items()
         }
-        return {**own, **self.made}
+        return {**lab_subnets, **self.made}
 
     @property
     def addresses(self) -> Collection[str]:
@@ -94,33 +103,25 @@ class ServiceContext:
         return {hsm.address for cluster in self.region.clusters.values() for hsm in cluster.hsms.values()}
 
     def due(self, since: float) -> bool:
-        """Whether a state change that began at this time is complete."""
+        """Return whether a state change that began at `since` has had the time to complete."""
         return since + self.delay <= self.now
 
     def cluster(self, cluster_id: str) -> ClusterRecord:
-        """The cluster with this id.
-
-        Raises:
-            AwsError: it does not exist, or is deleted.
-        """
+        """Return the cluster with this id; raise AwsError if it does not exist or is deleted."""
         cluster = self.region.clusters.get(cluster_id)
         if cluster is None or cluster.state is ClusterState.DELETED:
             raise not_found(f"Cluster '{cluster_id}' does not exist.")
         return cluster
 
     def backup(self, backup_id: str) -> BackupRecord:
-        """The backup with this id.
-
-        Raises:
-            AwsError: it does not exist, or is deleted.
-        """
+        """Return the backup with this id; raise AwsError if it does not exist or is deleted."""
         backup = self.region.backups.get(backup_id)
         if backup is None or backup.state is BackupState.DELETED:
             raise not_found(f"Backup '{backup_id}' does not exist.")
         return backup
 
     def backup_arn(self, backup_id: str) -> str:
-        """The backup's Amazon Resource Name."""
+        """Return the ARN of a backup in this region."""
         return f"arn:aws:cloudhsm:{self.region.name}:{self.vpc.account_id}:backup/{backup_id}"
 
 
@@ -129,45 +130,50 @@ Operation = Callable[[ServiceContext, Members], Members]
 
 
 def invalid(message: str) -> AwsError:
-    """The error for a valid request that is not possible, for example in the current state."""
+    """Return the error for a well-formed request that is not possible, for example in the current state."""
     return AwsError(INVALID, message)
 
 
 def not_found(message: str) -> AwsError:
-    """The error for a request that names something unknown."""
+    """Return the error for a request that names an unknown resource."""
     return AwsError("CloudHsmResourceNotFoundException", message)
 
 
 def matching(
     request: Members, records: Sequence[T], filters: Mapping[str, Callable[[T], str | None]]
 ) -> list[tuple[str, T]]:
-    """The records that pass all filters of the request, with their ids (the value of the first filter).
+    """Return the id and the record of each record that passes all `Filters` of the request.
 
-    Raises:
-        AwsError: the operation does not have this filter.
+    Raises AwsError if the request has a filter that the operation does not support.
+
+    Args:
+        filters: For each supported filter, a function that returns the record's value. The first returns its id.
     """
-    wanted: Mapping[str, Sequence[str]] = request.get("Filters") or {}
-    for name in wanted:
+    requested_filters: Mapping[str, Sequence[str]] = request.get("Filters") or {}
+    for name in requested_filters:
         if name not in filters:
             raise invalid(f"The filter '{name}' is not valid; valid filters are {', '.join(filters)}.")
-    identify = next(iter(filters.values()))
+    id_of = next(iter(filters.values()))
     return [
-        (identify(record) or "", record)
+        (id_of(record) or "", record)
         for record in records
-        if all(filters[name](record) in values for name, values in wanted.items())
+        if all(filters[name](record) in values for name, values in requested_filters.items())
     ]
 
 
-def page(request: Members, items: Sequence[tuple[str, T]], largest: int) -> tuple[list[T], str | None]:
-    """One page of items, and the token for the next page: the name of the last item.
+def page(request: Members, items: Sequence[tuple[str, T]], default_size: int) -> tuple[list[T], str | None]:
+    """Return the requested page of items, and the `NextToken`: the id of its last item, or None on the last page.
 
-    Raises:
-        AwsError: the token is not valid.
+    Raises AwsError if the request's token is not valid.
+
+    Args:
+        items: Pairs of an id and an item.
+        default_size: The page size if the request has no `MaxResults`.
     """
-    names = [name for name, _ in items]
+    item_ids = [item_id for item_id, _ in items]
     token = request.get("NextToken")
-    if token and token not in names:
+    if token and token not in item_ids:
         raise invalid("The NextToken is not valid.")
-    start = names.index(token) + 1 if token else 0
-    end = start + (request.get("MaxResults") or largest)
-    return [item for _, item in items[start:end]], names[end - 1] if end < len(items) else None
+    start = item_ids.index(token) + 1 if token else 0
+    end = start + (request.get("MaxResults") or default_size)
+    return [item for _, item in items[start:end]], item_ids[end - 1] if end < len(items) else None

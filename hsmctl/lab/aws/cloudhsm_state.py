@@ -1,7 +1,7 @@
-"""The state of the emulated CloudHSMv2 service: clusters, HSMs and backups of every region, in one file.
+"""The stored state of the lab's emulated CloudHSM API: the clusters, HSMs and backups of every region.
 
-The file is written after each operation that changed something, so a killed lab continues from its last answer. Times
-are seconds since the epoch.
+The API's operations change these records in place. `State.save` writes them to one JSON file after each operation that
+changed something, so a killed lab continues from its last answer. Times are seconds since the epoch.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class HsmRecord:
     since: float
     message: str = ""
     replaces: str = ""
-    """The HSM that it replaced; its contents were copied."""
+    """The id of the HSM that this one replaced and got its users and keys from; usually empty."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -54,15 +54,15 @@ class ClusterRecord:
     message: str = ""
     dual_stack: bool = False
     source_backup: str | None = None
-    """The backup it was created from."""
+    """The id of the backup that the cluster was created from."""
     tags: dict[str, str] = field(default_factory=dict)
     certificates: dict[str, str] = field(default_factory=dict)
     """PEM certificates, by their names in DescribeClusters."""
     hsm_key: str = ""
-    """The private key of the first HSM, until it is given to the HSM."""
+    """The private key of the cluster's CSR (PEM). It is kept here until initialization hands it to the first HSM."""
     hsms: dict[str, HsmRecord] = field(default_factory=dict)
     former_addresses: list[str] = field(default_factory=list)
-    """The addresses of its last deleted HSMs; a new HSM gets one of them only if it asks for it."""
+    """The addresses of recently deleted HSMs. A new HSM gets one only if CreateHsm asks for it."""
 
     @property
     def active_hsms(self) -> list[HsmRecord]:
@@ -70,7 +70,7 @@ class ClusterRecord:
         return [hsm for hsm in self.hsms.values() if hsm.state is HsmState.ACTIVE]
 
     def in_domain(self, region: str) -> Cluster:
-        """The cluster in the form that hsmctl's rules take."""
+        """Convert the record to hsmctl's own `Cluster`, so that hsmctl's rules can be applied to it."""
         return Cluster(
             cluster_id=self.cluster_id,
             state=self.state,
@@ -92,19 +92,21 @@ class BackupRecord:
     state: BackupState
     since: float
     content: str
-    """The folder with its contents: its own id, or that of the backup it was copied from."""
+    """The name of the folder with the backed-up users and keys: the backup's own id, or that of the original."""
     certificate: str
     """The certificate of the cluster (PEM); clusters created from this backup get the same one."""
     cluster_id: str | None = None
     """None for a copy from another region."""
     copied: float | None = None
+    """When the backup was copied from another region; None for an original."""
     deleted: float | None = None
-    """When a deleted backup can no longer be restored."""
+    """When a pending deletion becomes final; None if the backup was not deleted."""
     never_expires: bool = False
     source_region: str | None = None
     source_backup: str | None = None
     source_cluster: str | None = None
     policy: str | None = None
+    """The backup's resource policy, as JSON text."""
     tags: dict[str, str] = field(default_factory=dict)
 
 
@@ -123,59 +125,56 @@ class State:
     def __init__(self, path: Path) -> None:
         """Read the file, if it exists."""
         self._path = path
-        self._written = path.read_text() if path.exists() else ""
+        self._saved_text = path.read_text() if path.exists() else ""
         self._regions: dict[str, RegionRecord] = {}
-        if self._written:
-            self._regions = {name: _region(raw) for name, raw in json.loads(self._written).items()}
+        if self._saved_text:
+            self._regions = {name: _region_from_json(raw) for name, raw in json.loads(self._saved_text).items()}
 
     def holds(self, content: str) -> bool:
-        """Whether a backup in any region uses these contents."""
+        """Return whether a backup in any region uses the contents folder with this name."""
         backups = (backup for region in self._regions.values() for backup in region.backups.values())
         return any(backup.content == content for backup in backups)
 
     def region(self, name: str) -> RegionRecord:
-        """The records of a region."""
+        """Return the records of a region; they are empty on first use."""
         return self._regions.setdefault(name, RegionRecord(name))
 
     def save(self) -> None:
         """Write the file if anything changed."""
-        used = {name: region for name, region in self._regions.items() if region.clusters or region.backups}
-        text = json.dumps(used, default=_fields)
-        if text != self._written:
+        used_regions = {name: region for name, region in self._regions.items() if region.clusters or region.backups}
+        text = json.dumps(used_regions, default=_record_to_json)
+        if text != self._saved_text:
             write_private(self._path, text.encode())
-            self._written = text
+            self._saved_text = text
 
 
 def new_id(kind: str) -> str:
-    """A new id in the format of CloudHSM: `cluster-`, `hsm-` or `backup-` and eleven characters."""
+    """Return a new id in CloudHSM's format: `cluster-`, `hsm-` or `backup-` and eleven characters."""
     return f"{kind}-{''.join(secrets.choice(_BASE32) for _ in range(11))}"
 
 
 def new_ec2_id(kind: str) -> str:
-    """A new id in the format of EC2: `eni-` or `sg-` and 17 hexadecimal digits."""
+    """Return a new id in EC2's format: `eni-` or `sg-` and 17 hexadecimal digits."""
     return f"{kind}-0{secrets.token_hex(8)}"
 
 
-def _fields(record: RegionRecord | ClusterRecord | HsmRecord | BackupRecord) -> dict[str, Any]:
-    """The fields of a record for JSON; unlike `asdict`, this does not copy nested records."""
-    return {each.name: getattr(record, each.name) for each in fields(record)}
+def _record_to_json(record: RegionRecord | ClusterRecord | HsmRecord | BackupRecord) -> dict[str, Any]:
+    """Return the fields of a record for JSON. Unlike `asdict`, this does not copy nested records."""
+    return {record_field.name: getattr(record, record_field.name) for record_field in fields(record)}
 
 
-def _region(raw: Mapping[str, Any]) -> RegionRecord:
-    """A region from the file."""
+def _region_from_json(raw: Mapping[str, Any]) -> RegionRecord:
     return RegionRecord(
         raw["name"],
-        {cluster_id: _cluster(cluster) for cluster_id, cluster in raw["clusters"].items()},
-        {backup_id: _backup(backup) for backup_id, backup in raw["backups"].items()},
+        {cluster_id: _cluster_from_json(cluster) for cluster_id, cluster in raw["clusters"].items()},
+        {backup_id: _backup_from_json(backup) for backup_id, backup in raw["backups"].items()},
     )
 
 
-def _cluster(raw: Mapping[str, Any]) -> ClusterRecord:
-    """A cluster from the file."""
+def _cluster_from_json(raw: Mapping[str, Any]) -> ClusterRecord:
     hsms = {hsm_id: HsmRecord(**{**hsm, "state": HsmState(hsm["state"])}) for hsm_id, hsm in raw["hsms"].items()}
     return ClusterRecord(**{**raw, "state": ClusterState(raw["state"]), "hsms": hsms})
 
 
-def _backup(raw: Mapping[str, Any]) -> BackupRecord:
-    """A backup from the file."""
+def _backup_from_json(raw: Mapping[str, Any]) -> BackupRecord:
     return BackupRecord(**{**raw, "state": BackupState(raw["state"])})

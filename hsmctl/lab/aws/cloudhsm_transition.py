@@ -1,7 +1,8 @@
-"""State changes of emulated clusters and HSMs, applied when a request arrives.
+"""Advances the clusters and HSMs of the lab's emulated CloudHSM API from one state to the next.
 
-There are no timers: whether a change is due follows from the time it began, so it also happens while the lab is
-stopped. An HSM becomes ACTIVE only when its process runs.
+There are no timers. `cloudhsm.py` calls `apply_cluster_changes` before each request, and a change is due once the lab's
+delay has passed since it began, so time also counts while the lab is stopped. Each HSM is backed by a process, and
+becomes ACTIVE only when that process runs.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ def apply_cluster_changes(context: ServiceContext) -> None:
         _update_cluster(context, cluster)
 
 
-def set_state(context: ServiceContext, record: ClusterRecord, state: ClusterState, message: str = "") -> None:
-    """Set the state of a cluster."""
-    record.state = state
-    record.since = context.now
-    record.message = message
+def set_state(context: ServiceContext, cluster: ClusterRecord, state: ClusterState, message: str = "") -> None:
+    """Set the state and state message of a cluster, and note the time of the change."""
+    cluster.state = state
+    cluster.since = context.now
+    cluster.message = message
 
 
 def build(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord) -> None:
@@ -37,7 +38,7 @@ def build(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord) -> No
 
 
 def placement(cluster: ClusterRecord, hsm: HsmRecord) -> HsmPlace:
-    """The data that the HSM's process needs."""
+    """Return the cluster, zone, address and type with which an HSM's process is started."""
     return HsmPlace(
         cluster_id=cluster.cluster_id,
         hsm_id=hsm.hsm_id,
@@ -49,21 +50,21 @@ def placement(cluster: ClusterRecord, hsm: HsmRecord) -> HsmPlace:
 
 
 def clone_source(context: ServiceContext, cluster: ClusterRecord) -> str | None:
-    """The id of the HSM or backup that a new HSM of the cluster is cloned from, or None."""
+    """Return the id of the HSM, or else of the backup, that a new HSM is cloned from; None if there is none."""
     backup = backup_to_restore(context, cluster)
     return next((hsm.hsm_id for hsm in cluster.active_hsms), backup.content if backup else None)
 
 
 def repeat_requests(context: ServiceContext) -> None:
-    """Repeat requests to start or remove HSM processes that an interrupted service may not have made."""
+    """Start or remove the HSM processes that the records call for, in case a crash interrupted that."""
     for cluster in context.region.clusters.values():
         for hsm in cluster.hsms.values():
-            there = context.processes.state(hsm.hsm_id) is not ProcessState.GONE
-            if hsm.state is HsmState.CREATE_IN_PROGRESS and not there:
+            has_process = context.processes.state(hsm.hsm_id) is not ProcessState.GONE
+            if hsm.state is HsmState.CREATE_IN_PROGRESS and not has_process:
                 if hsm.replaces and context.processes.state(hsm.replaces) is not ProcessState.GONE:
                     context.processes.remove(hsm.replaces)
                 build(context, cluster, hsm)
-            elif hsm.state is HsmState.DELETE_IN_PROGRESS and there:
+            elif hsm.state is HsmState.DELETE_IN_PROGRESS and has_process:
                 context.processes.remove(hsm.hsm_id)
 
 
@@ -71,21 +72,21 @@ def _update_hsm(context: ServiceContext, cluster: ClusterRecord, hsm: HsmRecord)
     """Apply the state change of an HSM if it is due."""
     if hsm.state not in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS) or not context.due(hsm.since):
         return
-    process = context.processes.state(hsm.hsm_id)
-    if hsm.state is HsmState.DELETE_IN_PROGRESS and process is ProcessState.GONE:
+    process_state = context.processes.state(hsm.hsm_id)
+    if hsm.state is HsmState.DELETE_IN_PROGRESS and process_state is ProcessState.GONE:
         del cluster.hsms[hsm.hsm_id]
-    elif hsm.state is HsmState.CREATE_IN_PROGRESS and process is ProcessState.RUNNING:
+    elif hsm.state is HsmState.CREATE_IN_PROGRESS and process_state is ProcessState.RUNNING:
         hsm.state = HsmState.ACTIVE
         hsm.since = context.now
         hsm.message = ""
         if cluster.state is ClusterState.UNINITIALIZED:
             _add_certificates(context, cluster, hsm)
-    elif hsm.state is HsmState.CREATE_IN_PROGRESS and process is ProcessState.FAILED:
+    elif hsm.state is HsmState.CREATE_IN_PROGRESS and process_state is ProcessState.FAILED:
         hsm.state = HsmState.DEGRADED
         hsm.since = context.now
         hsm.message = CREATION_FAILED
         context.processes.remove(hsm.hsm_id)  # the record keeps its interface and address
-    elif hsm.state is HsmState.CREATE_IN_PROGRESS and process is ProcessState.DEAD:
+    elif hsm.state is HsmState.CREATE_IN_PROGRESS and process_state is ProcessState.DEAD:
         hsm.message = "The process of this HSM has ended; the log of the lab says why."
 
 
@@ -98,7 +99,7 @@ def _update_cluster(context: ServiceContext, cluster: ClusterRecord) -> None:
     elif cluster.state is ClusterState.CREATE_IN_PROGRESS:
         set_state(context, cluster, ClusterState.ACTIVE if cluster.source_backup else ClusterState.UNINITIALIZED)
     elif cluster.state is ClusterState.INITIALIZE_IN_PROGRESS:
-        _give_certificate(context, cluster)
+        _install_cluster_certificate(context, cluster)
         set_state(context, cluster, ClusterState.INITIALIZED)
     elif cluster.state is ClusterState.DELETE_IN_PROGRESS:
         set_state(context, cluster, ClusterState.DELETED)
@@ -118,7 +119,7 @@ def _add_certificates(context: ServiceContext, cluster: ClusterRecord, hsm: HsmR
     }
 
 
-def _give_certificate(context: ServiceContext, cluster: ClusterRecord) -> None:
+def _install_cluster_certificate(context: ServiceContext, cluster: ClusterRecord) -> None:
     """Give the cluster certificate and its key to the first HSM; clones copy both."""
     hsm_id = next(iter(cluster.hsms))
     context.processes.certify(hsm_id, cluster.certificates["ClusterCertificate"], cluster.hsm_key)

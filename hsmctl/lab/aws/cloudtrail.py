@@ -1,9 +1,11 @@
-"""CloudTrail's event history: all requests that change something, successful or refused, in one file.
+"""The lab's emulated CloudTrail event history, and its operation LookupEvents.
 
-CloudHSM's reads are events too; the newest of them are kept until the lab stops.
+The router passes every AWS request and its result to `EventHistory.add`. Requests that change something, whether they
+succeed or are refused, are appended to a file. CloudHSM's read requests are events too, but only the newest are kept,
+in memory. Actions of CloudHSM itself, such as creating the network interface of a new HSM, are recorded under its
+service role. Secrets are not recorded.
 
-Formats follow the CloudTrail API (LookupEvents) and the user guide (record contents). Actions of CloudHSM itself, such
-as creating the network interface of a new HSM, are recorded under its service role. Secrets are not recorded.
+Formats follow the CloudTrail API (LookupEvents) and the user guide (record contents).
 """
 
 from __future__ import annotations
@@ -26,12 +28,12 @@ from hsmctl.lab.aws.protocol import Answer, AwsError, Call
 Record = dict[str, Any]
 """One event in the format of CloudTrail's log files."""
 
-_ROLE = "AWSServiceRoleForCloudHSM"
+_SERVICE_ROLE = "AWSServiceRoleForCloudHSM"
 _HIDDEN = "HIDDEN_DUE_TO_SECURITY_REASONS"
-_LONGEST = 200
-_PAGE = 50
+_MAX_TEXT_LENGTH = 200
+_PAGE_SIZE = 50
 _KEPT_READS = 5000
-_TYPES: Mapping[str, str] = {
+_RESOURCE_TYPES_BY_ID_PREFIX: Mapping[str, str] = {
     "cluster-": "AWS::CloudHSM::Cluster",
     "hsm-": "AWS::CloudHSM::Hsm",
     "backup-": "AWS::CloudHSM::Backup",
@@ -40,16 +42,18 @@ _TYPES: Mapping[str, str] = {
     "subnet-": "AWS::EC2::Subnet",
     "cks-": "AWS::KMS::CustomKeyStore",
 }
-_NAMED: Mapping[str, str] = {"roleName": "AWS::IAM::Role", "userName": "AWS::IAM::User"}
+_RESOURCE_TYPES_BY_PARAMETER: Mapping[str, str] = {"roleName": "AWS::IAM::Role", "userName": "AWS::IAM::User"}
 
 
 class EventHistory:
-    """The event history of one lab; `who` gives the ARN of a request's caller."""
+    """The event history of one lab. `caller_arn_of` returns the ARN of the identity that made a request."""
 
-    def __init__(self, path: Path, account_id: str, who: Callable[[Call], str], clock: Callable[[], float]) -> None:
+    def __init__(
+        self, path: Path, account_id: str, caller_arn_of: Callable[[Call], str], clock: Callable[[], float]
+    ) -> None:
         self._path = path
         self._account_id = account_id
-        self._who = who
+        self._caller_arn_of = caller_arn_of
         self._clock = clock
         self._lock = threading.Lock()
         self._reads: deque[Record] = deque(maxlen=_KEPT_READS)
@@ -58,41 +62,47 @@ class EventHistory:
     def add(self, call: Call, outcome: Answer | AwsError) -> None:
         """Record a request and its result."""
         if call.service == "cloudhsm" and not changes(call):
-            refused = _answered(call, outcome) if isinstance(outcome, AwsError) else {}
-            self._reads.append({**self._record(call), "readOnly": True, "responseElements": None, **refused})
+            error_fields = _result_fields(call, outcome) if isinstance(outcome, AwsError) else {}
+            self._reads.append(
+                {**self._request_record(call), "readOnly": True, "responseElements": None, **error_fields}
+            )
         if not changes(call) or call.service == "sts":
             return
         if call.service == "s3" and "/" in call.path.strip("/"):
             return  # requests for objects are data events, which the event history does not have
-        answered = _answered(call, outcome)
-        record = {**self._record(call), **answered}
-        follow = [] if "errorCode" in record else list(self._service_events(record))
+        result_fields = _result_fields(call, outcome)
+        record = {**self._request_record(call), **result_fields}
+        service_events = [] if "errorCode" in record else list(self._service_events(record))
         with self._lock:
-            self._append([record, *follow])
+            self._append([record, *service_events])
 
     def lookup(self, call: Call) -> Answer:
         """Answer LookupEvents: newest first, in pages of at most 50."""
-        asked = self._model.request("LookupEvents", call.body)
-        if len(asked.get("LookupAttributes", ())) > 1:
+        request = self._model.request("LookupEvents", call.body)
+        if len(request.get("LookupAttributes", ())) > 1:
             raise AwsError("InvalidLookupAttributesException", "Only one lookup attribute can be given.")
-        newest_first = sorted([*self._reads.copy(), *self._records()], key=lambda record: record["eventTime"])[::-1]
-        found = [record for record in newest_first if record["awsRegion"] == call.region and _matches(record, asked)]
-        first = int(asked.get("NextToken", "0"))
-        size = int(asked.get("MaxResults", _PAGE))
-        page = [_event(record) for record in found[first : first + size]]
-        more = str(first + size) if first + size < len(found) else None
-        return self._model.answer("LookupEvents", {"Events": page, "NextToken": more})
+        newest_first = sorted([*self._reads.copy(), *self._read_records()], key=lambda record: record["eventTime"])[
+            ::-1
+        ]
+        matches = [
+            record for record in newest_first if record["awsRegion"] == call.region and _matches_lookup(record, request)
+        ]
+        first = int(request.get("NextToken", "0"))
+        page_size = int(request.get("MaxResults", _PAGE_SIZE))
+        page = [_to_lookup_event(record) for record in matches[first : first + page_size]]
+        next_token = str(first + page_size) if first + page_size < len(matches) else None
+        return self._model.answer("LookupEvents", {"Events": page, "NextToken": next_token})
 
-    def _record(self, call: Call) -> Record:
-        """The part of the record that describes the request."""
-        arn = self._who(call)
+    def _request_record(self, call: Call) -> Record:
+        """Return a record with the caller and parameters of a request, but without its result."""
+        arn = self._caller_arn_of(call)
         name = arn.rpartition("/")[2] or arn
         identity = {"type": "IAMUser", "arn": arn, "accountId": self._account_id, "userName": name}
         return self._new_record(call.region, call.service, call.operation) | {
             "userIdentity": {**identity, "accessKeyId": call.access_key_id},
             "sourceIPAddress": "127.0.0.1",
-            "userAgent": call.headers.get("user-agent", "")[:_LONGEST],
-            "requestParameters": _parameters(call),
+            "userAgent": call.headers.get("user-agent", "")[:_MAX_TEXT_LENGTH],
+            "requestParameters": _request_parameters(call),
         }
 
     def _new_record(self, region: str, service: str, operation: str) -> Record:
@@ -110,47 +120,54 @@ class EventHistory:
         }
 
     def _service_events(self, record: Record) -> Iterator[Record]:
-        """The EC2 actions of CloudHSM that follow a request: creating or deleting the HSM's network interface."""
+        """Yield the EC2 events that follow CreateHsm or DeleteHsm, for the HSM's network interface."""
         if record["eventSource"] != "cloudhsm.amazonaws.com":
             return
         hsm = (record.get("responseElements") or {}).get("hsm") or {}
         match record["eventName"]:
             case "CreateHsm" if hsm.get("eniId"):
-                asked = {"subnetId": hsm.get("subnetId"), "description": f"CloudHSM {hsm.get('clusterId')}"}
-                answer = {"networkInterface": {"networkInterfaceId": hsm["eniId"], "subnetId": hsm.get("subnetId")}}
-                yield self._service_event(record, "CreateNetworkInterface", asked, answer)
+                parameters = {"subnetId": hsm.get("subnetId"), "description": f"CloudHSM {hsm.get('clusterId')}"}
+                response = {"networkInterface": {"networkInterfaceId": hsm["eniId"], "subnetId": hsm.get("subnetId")}}
+                yield self._service_event(record, "CreateNetworkInterface", parameters, response)
             case "DeleteHsm":
                 hsm_id = record["responseElements"].get("hsmId") or record["requestParameters"].get("hsmId")
-                if eni_id := self._interface(str(hsm_id)):
+                if eni_id := self._find_interface_id(str(hsm_id)):
                     yield self._service_event(record, "DeleteNetworkInterface", {"networkInterfaceId": eni_id}, None)
 
-    def _service_event(self, record: Record, operation: str, asked: Record, answer: Record | None) -> Record:
-        role = f"arn:aws:sts::{self._account_id}:assumed-role/{_ROLE}/CloudHSM"
-        by = {"type": "AssumedRole", "arn": role, "accountId": self._account_id, "invokedBy": "cloudhsm.amazonaws.com"}
+    def _service_event(self, record: Record, operation: str, parameters: Record, response: Record | None) -> Record:
+        """Return the record of an EC2 call that CloudHSM's service role makes because of `record`."""
+        role = f"arn:aws:sts::{self._account_id}:assumed-role/{_SERVICE_ROLE}/CloudHSM"
+        identity = {
+            "type": "AssumedRole",
+            "arn": role,
+            "accountId": self._account_id,
+            "invokedBy": "cloudhsm.amazonaws.com",
+        }
         return self._new_record(record["awsRegion"], "ec2", operation) | {
-            "userIdentity": by,
+            "userIdentity": identity,
             "sourceIPAddress": "cloudhsm.amazonaws.com",
             "userAgent": "cloudhsm.amazonaws.com",
-            "requestParameters": asked,
-            "responseElements": answer,
+            "requestParameters": parameters,
+            "responseElements": response,
         }
 
-    def _interface(self, hsm_id: str) -> str | None:
-        """The network interface of an HSM, from its CreateHsm event."""
-        for record in self._records():
+    def _find_interface_id(self, hsm_id: str) -> str | None:
+        """Return the id of an HSM's network interface from its CreateHsm event, or None."""
+        for record in self._read_records():
             hsm = (record.get("responseElements") or {}).get("hsm") or {}
             if hsm.get("hsmId") == hsm_id and record["eventName"] == "CreateHsm":
                 return str(hsm.get("eniId") or "") or None
         return None
 
-    def _records(self) -> list[Record]:
-        """All records; an incomplete last line, left by a killed lab, is ignored."""
+    def _read_records(self) -> list[Record]:
+        """Read all stored records. An incomplete last line, left by a killed lab, is ignored."""
         if not self._path.exists():
             return []
         lines = self._path.read_bytes().split(b"\n")
         return [json.loads(line) for line in lines[:-1]]
 
     def _append(self, records: list[Record]) -> None:
+        """Append records to the file, after cutting off an incomplete last line."""
         self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         with os.fdopen(descriptor, "a+b") as stream:
@@ -163,43 +180,57 @@ class EventHistory:
             stream.write(b"".join(json.dumps(record).encode() + b"\n" for record in records))
 
 
-def _answered(call: Call, outcome: Answer | AwsError) -> Record:
-    """The result of a request in CloudTrail's format."""
+def _result_fields(call: Call, outcome: Answer | AwsError) -> Record:
+    """Return the fields of a record that describe the response or the error."""
     if isinstance(outcome, AwsError):
         return {"errorCode": outcome.code, "errorMessage": outcome.message, "responseElements": None}
     if outcome.status >= 400:
         return {"errorCode": f"HTTP {outcome.status}", "errorMessage": "", "responseElements": None}
     if call.service not in ("cloudhsm", "kms"):
         return {"responseElements": None}
-    return {"responseElements": _redacted(json.loads(outcome.body or b"{}")) or None}
+    return {"responseElements": _redact(json.loads(outcome.body or b"{}")) or None}
 
 
-def _parameters(call: Call) -> Record:
-    """The parameters, shortened and without secrets; empty for services whose requests may have credentials."""
+def _request_parameters(call: Call) -> Record:
+    """Return a request's parameters, shortened and without secrets.
+
+    The result is empty for services other than EC2, IAM, CloudHSM and KMS, whose requests may hold credentials.
+    """
     if call.service == "ec2":
         form = parse_qsl(call.body.decode(errors="replace"))
-        return {_camel(name): value[:_LONGEST] for name, value in form if name not in ("Action", "Version")}
+        return {
+            _lower_first_letter(name): value[:_MAX_TEXT_LENGTH]
+            for name, value in form
+            if name not in ("Action", "Version")
+        }
     if call.service == "iam":
         form = parse_qsl(call.body.decode(errors="replace"))
-        return {_camel(name): value for name, value in form if _camel(name) in _NAMED}
+        return {
+            _lower_first_letter(name): value
+            for name, value in form
+            if _lower_first_letter(name) in _RESOURCE_TYPES_BY_PARAMETER
+        }
     if call.service not in ("cloudhsm", "kms"):
         return {}
     try:
-        given = json.loads(call.body or b"{}")
+        request = json.loads(call.body or b"{}")
     except ValueError:
         return {}
-    small = _redacted(given)
-    return small if isinstance(small, dict) else {}
+    redacted = _redact(request)
+    return redacted if isinstance(redacted, dict) else {}
 
 
-def _redacted(value: object) -> Any:  # noqa: ANN401 - JSON
-    """The value with CloudTrail's member names, hidden passwords and shortened texts."""
+def _redact(value: object) -> Any:  # noqa: ANN401 - JSON
+    """Return a JSON value with CloudTrail's camelCase member names, secrets hidden and long strings cut."""
     match value:
         case dict():
-            return {_camel(name): _HIDDEN if _is_secret(name) else _redacted(item) for name, item in value.items()}
+            return {
+                _lower_first_letter(name): _HIDDEN if _is_secret(name) else _redact(item)
+                for name, item in value.items()
+            }
         case list():
-            return [_redacted(item) for item in value]
-        case str() if len(value) > _LONGEST:
+            return [_redact(item) for item in value]
+        case str() if len(value) > _MAX_TEXT_LENGTH:
             return f"{value[:40]}..."
     return value
 
@@ -208,65 +239,70 @@ def _is_secret(name: str) -> bool:
     return any(word in name.lower() for word in ("password", "plaintext", "importtoken"))
 
 
-def _camel(name: str) -> str:
+def _lower_first_letter(name: str) -> str:
     return name[:1].lower() + name[1:]
 
 
-def _event(record: Record) -> Record:
-    """A record in the format of LookupEvents."""
+def _to_lookup_event(record: Record) -> Record:
+    """Convert a record to an event of LookupEvents."""
     identity = record["userIdentity"]
     return {
         "EventId": record["eventID"],
         "EventName": record["eventName"],
         "ReadOnly": str(record["readOnly"]).lower(),
         "AccessKeyId": identity.get("accessKeyId"),
-        "EventTime": _seconds(record),
+        "EventTime": _event_timestamp(record),
         "EventSource": record["eventSource"],
-        "Username": identity.get("userName") or _ROLE,
+        "Username": identity.get("userName") or _SERVICE_ROLE,
         "Resources": [{"ResourceType": kind, "ResourceName": name} for kind, name in _resources(record)],
         "CloudTrailEvent": json.dumps(record),
     }
 
 
-def _seconds(record: Record) -> float:
+def _event_timestamp(record: Record) -> float:
     return datetime.fromisoformat(record["eventTime"]).timestamp()
 
 
 def _resources(record: Record) -> list[tuple[str, str]]:
-    """The types and ids of the resources in a record."""
-    told = {**(record["requestParameters"] or {}), **(record.get("responseElements") or {})}
-    texts = dict.fromkeys(_texts(told))
-    named = [(kind, told[name]) for name, kind in _NAMED.items() if name in told]
-    return named + [(kind, text) for text in texts for prefix, kind in _TYPES.items() if text.startswith(prefix)]
+    """Return the type and id of each resource that a record's parameters or response mention."""
+    members = {**(record["requestParameters"] or {}), **(record.get("responseElements") or {})}
+    strings = dict.fromkeys(_nested_strings(members))
+    iam_resources = [(kind, members[name]) for name, kind in _RESOURCE_TYPES_BY_PARAMETER.items() if name in members]
+    return iam_resources + [
+        (kind, text)
+        for text in strings
+        for prefix, kind in _RESOURCE_TYPES_BY_ID_PREFIX.items()
+        if text.startswith(prefix)
+    ]
 
 
-def _texts(value: object) -> Iterator[str]:
-    """All strings in a nested value."""
+def _nested_strings(value: object) -> Iterator[str]:
+    """Yield all strings in a nested value."""
     match value:
         case str():
             yield value
         case dict():
             for item in value.values():
-                yield from _texts(item)
+                yield from _nested_strings(item)
         case list():
             for item in value:
-                yield from _texts(item)
+                yield from _nested_strings(item)
 
 
-def _matches(record: Record, asked: Mapping[str, Any]) -> bool:
-    """Whether a record matches the requested time and attributes."""
-    if not asked.get("StartTime", 0.0) <= _seconds(record) <= asked.get("EndTime", float("inf")):
+def _matches_lookup(record: Record, request: Mapping[str, Any]) -> bool:
+    """Return whether a record matches the period and attributes of a LookupEvents request."""
+    if not request.get("StartTime", 0.0) <= _event_timestamp(record) <= request.get("EndTime", float("inf")):
         return False
     return all(
-        _has_attribute(record, each["AttributeKey"], each["AttributeValue"])
-        for each in asked.get("LookupAttributes", ())
+        _has_attribute(record, attribute["AttributeKey"], attribute["AttributeValue"])
+        for attribute in request.get("LookupAttributes", ())
     )
 
 
 def _has_attribute(record: Record, key: str, value: str) -> bool:
     if key in ("EventName", "EventSource", "ReadOnly"):
-        return str(record[_camel(key)]).lower() == value.lower()
-    event = _event(record)
+        return str(record[_lower_first_letter(key)]).lower() == value.lower()
+    event = _to_lookup_event(record)
     if key in ("ResourceName", "ResourceType"):
         return any(resource[key] == value for resource in event["Resources"])
     return bool(event.get(key) == value)

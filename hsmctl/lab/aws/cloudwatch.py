@@ -1,4 +1,8 @@
-"""The metrics and audit logs of the HSMs in moto's CloudWatch and CloudWatch Logs."""
+"""Copies the metrics and audit logs of the lab's HSMs into CloudWatch and CloudWatch Logs.
+
+The library moto emulates both services, but knows nothing of the HSMs. So `MotoService` calls a "mirror" before each
+request, which writes the latest data straight into moto's backend.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,10 @@ class MetricMirror:
         self._clock = clock
 
     def __call__(self, region: str) -> None:
-        """Add the values that have arrived. Without regular sampling, measure now and replace those of this minute."""
+        """Add the measurements that have reached CloudWatch since the last request, and drop old ones.
+
+        A lab that is not sampled once a minute is measured now, and the result replaces that of the last full minute.
+        """
         if region != self._vpc.region:
             return
         from moto.cloudwatch.models import cloudwatch_backends
@@ -43,27 +50,29 @@ class MetricMirror:
             measurements = [earlier for earlier in measurements if earlier.minute < minute]
             measurements += self._sampler.measure_all(minute)
         replaces_all = not self._sampler.is_regular
-        replaced = {_in_moto(newer.minute) for newer in measurements if replaces_all or newer.is_repeated}
+        replaced_minutes = {_to_naive_utc(newer.minute) for newer in measurements if replaces_all or newer.is_repeated}
         backend.metric_data[:] = [
             datum
             for datum in backend.metric_data
             if datum.namespace != NAMESPACE
-            or (datum.timestamp > last_minute - _KEPT and datum.timestamp not in replaced)
+            or (datum.timestamp > last_minute - _KEPT and datum.timestamp not in replaced_minutes)
         ]
-        backend.put_metric_data(NAMESPACE, [datum for measurement in measurements for datum in self._data(measurement)])
+        backend.put_metric_data(
+            NAMESPACE, [datum for measurement in measurements for datum in self._metric_data(measurement)]
+        )
 
-    def _data(self, measurement: Measurement) -> list[dict[str, Any]]:
-        """All values of an HSM, for each set of dimensions that CloudHSM uses."""
-        minute = _in_moto(measurement.minute)
+    def _metric_data(self, measurement: Measurement) -> list[dict[str, Any]]:
+        """Return the data points of one measurement: each metric under each set of dimensions."""
+        minute = _to_naive_utc(measurement.minute)
         return [
             {"MetricName": name, "Dimensions": dimensions, "Timestamp": minute, "Value": value, "Unit": "Count"}
             for name, value in metric_values(measurement.counts).items()
-            for dimensions in _levels(self._vpc.region, measurement.cluster_id, measurement.hsm_id)
+            for dimensions in _dimension_sets(self._vpc.region, measurement.cluster_id, measurement.hsm_id)
         ]
 
 
 def metric_values(counts: Mapping[str, Any] | None) -> Mapping[str, float]:
-    """The metrics of an HSM."""
+    """Return an HSM's CloudWatch metrics by name. `counts` is None for an HSM that does not answer."""
     if counts is None:
         return {"HsmUnhealthy": 1.0}
     return {
@@ -75,18 +84,19 @@ def metric_values(counts: Mapping[str, Any] | None) -> Mapping[str, float]:
     }
 
 
-def _levels(region: str, cluster_id: str, hsm_id: str) -> list[list[dict[str, str]]]:
-    """The sets of dimensions under which each value is published."""
+def _dimension_sets(region: str, cluster_id: str, hsm_id: str) -> list[list[dict[str, str]]]:
+    """Return the sets of dimensions under which each value is published: HSM, cluster and region."""
     cluster = {"Name": "ClusterId", "Value": cluster_id}
     return [[cluster, {"Name": "HsmId", "Value": hsm_id}], [cluster], [{"Name": "Region", "Value": region}]]
 
 
 def _minute(now: float) -> datetime:
-    """The last complete minute, in moto's naive UTC, so that a query sent up to a minute ago still includes it."""
-    return _in_moto(now // 60 * 60 - 60)
+    """Return the start of the last full minute, so that a query sent up to a minute ago still includes it."""
+    return _to_naive_utc(now // 60 * 60 - 60)
 
 
-def _in_moto(moment: float) -> datetime:
+def _to_naive_utc(moment: float) -> datetime:
+    """Convert seconds since the epoch to the naive UTC time that moto uses."""
     return datetime.fromtimestamp(moment, UTC).replace(tzinfo=None)
 
 
@@ -99,24 +109,24 @@ class AuditMirror:
     def __init__(self, vpc: LabVpc, trail: AuditTrail) -> None:
         self._vpc = vpc
         self._trail = trail
-        self._delivered: dict[str, int] = {}
+        self._delivered_counts: dict[str, int] = {}
 
     def __call__(self, region: str) -> None:
-        """Copy new log entries to moto."""
+        """Copy new log entries to moto. `region` is that of the request, or empty while moto is being set up."""
         from moto.logs.models import logs_backends
 
         if region not in ("", self._vpc.region):
             return
         backend = logs_backends[self._vpc.account_id][self._vpc.region]
         for cluster_id, hsm_id in self._trail.streams():
-            name = f"/aws/cloudhsm/{cluster_id}"
-            backend.ensure_log_group(name)
-            group = backend.groups[name]
+            group_name = f"/aws/cloudhsm/{cluster_id}"
+            backend.ensure_log_group(group_name)
+            group = backend.groups[group_name]
             if hsm_id not in group.streams:
                 group.create_log_stream(hsm_id)
-                self._delivered[hsm_id] = 0
-            fresh = self._trail.entries(cluster_id, hsm_id)[self._delivered[hsm_id] :]
-            if fresh:
-                events = [{"timestamp": entry.milliseconds, "message": entry.text} for entry in fresh]
+                self._delivered_counts[hsm_id] = 0
+            new_entries = self._trail.entries(cluster_id, hsm_id)[self._delivered_counts[hsm_id] :]
+            if new_entries:
+                events = [{"timestamp": entry.milliseconds, "message": entry.text} for entry in new_entries]
                 group.put_log_events(hsm_id, events)
-                self._delivered[hsm_id] += len(fresh)
+                self._delivered_counts[hsm_id] += len(new_entries)

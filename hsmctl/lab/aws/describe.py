@@ -1,7 +1,9 @@
 """The describe operations of EC2 and Direct Connect, answered from the lab's network document.
 
-Rows are selected by ids, by filters with wildcards, or by the id of the object they belong to. Page sizes are ignored:
-an answer always has all rows.
+The document is a dict that describes the whole emulated network. Each section, such as `Subnets`, holds "rows": objects
+in the format of AWS's answers. The tables `EC2` and `DIRECT_CONNECT` map each operation to a function that selects rows
+by id, by filters with wildcards, or by the id of the object they belong to; `network_operations.py` calls these
+functions. Page sizes are ignored, so an answer always has all rows.
 """
 
 from __future__ import annotations
@@ -20,12 +22,12 @@ Answer = dict[str, Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DescribeRequest:
-    """The selection in a describe request."""
+    """The parameters of a describe request that select rows."""
 
     parameters: Mapping[str, str] = field(default_factory=dict)
     """Parameters with a single value."""
     ids: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """Requested ids, by the member that has them."""
+    """The requested ids, by the name of the row member that holds such an id, such as `VpcId`."""
     filters: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """Requested values, by the name of the filter."""
 
@@ -33,11 +35,11 @@ class DescribeRequest:
 Describe = Callable[[Document, DescribeRequest], Answer]
 
 
-def _listed_rows(kind: NetworkKind, *path: str) -> Describe:
-    """An operation that returns the selected rows of a section, nested below these members of the answer."""
+def _section_operation(kind: NetworkKind, *path: str) -> Describe:
+    """Build an operation that returns the selected rows of a section, nested below the members in `path`."""
 
-    def describe(document: Document, parse_request: DescribeRequest) -> Answer:
-        rows = select_rows(document[kind], parse_request)
+    def describe(document: Document, request: DescribeRequest) -> Answer:
+        rows = select_rows(document[kind], request)
         answer: Any = rows
         for key in reversed(path):
             if key == path[0]:
@@ -46,90 +48,112 @@ def _listed_rows(kind: NetworkKind, *path: str) -> Describe:
                 answer = [{key: answer}]
             else:
                 answer = []
-        found: Answer = answer
-        return found
+        typed_answer: Answer = answer
+        return typed_answer
 
     return describe
 
 
-def _rows_of_object(kind: NetworkKind, key: str, parameter: str) -> Describe:
-    """An operation that returns the rows that belong to the id in a parameter."""
+def _child_rows_operation(kind: NetworkKind, key: str, parameter: str) -> Describe:
+    """Build an operation that returns the rows of one object, such as the entries of a prefix list.
 
-    def describe(document: Document, parse_request: DescribeRequest) -> Answer:
-        wanted = parse_request.parameters.get(parameter, "")
-        if wanted not in document[kind]:
-            raise AwsError(f"Invalid{parameter.removesuffix('Id')}ID.NotFound", f"{parameter} {wanted} does not exist.")
-        return {key: select_rows(document[kind][wanted], parse_request)}
+    Args:
+        kind: The section, which maps each object's id to its rows.
+        key: The member of the answer that holds the rows.
+        parameter: The parameter of the request that holds the object's id.
+    """
+
+    def describe(document: Document, request: DescribeRequest) -> Answer:
+        object_id = request.parameters.get(parameter, "")
+        if object_id not in document[kind]:
+            raise AwsError(
+                f"Invalid{parameter.removesuffix('Id')}ID.NotFound", f"{parameter} {object_id} does not exist."
+            )
+        return {key: select_rows(document[kind][object_id], request)}
 
     return describe
 
 
-def _propagations(document: Document, parse_request: DescribeRequest) -> Answer:
-    """The attachments that propagate routes into a transit gateway route table; the document has only their ids."""
-    ids = _rows_of_object(NetworkKind.TRANSIT_PROPAGATIONS, "ids", "TransitGatewayRouteTableId")
-    names = ids(document, DescribeRequest(parameters=parse_request.parameters))["ids"]
-    rows = [{"TransitGatewayAttachmentId": name, "State": "enabled"} for name in names]
+def _describe_propagations(document: Document, request: DescribeRequest) -> Answer:
+    """Return the attachments that propagate routes into a transit gateway route table.
+
+    The document stores only their ids, so the rows are built here.
+    """
+    describe_ids = _child_rows_operation(NetworkKind.TRANSIT_PROPAGATIONS, "ids", "TransitGatewayRouteTableId")
+    attachment_ids = describe_ids(document, DescribeRequest(parameters=request.parameters))["ids"]
+    rows = [{"TransitGatewayAttachmentId": attachment_id, "State": "enabled"} for attachment_id in attachment_ids]
     return {"TransitGatewayRouteTablePropagations": rows}
 
 
-def _direct_connect_rows(parameter: str, kind: NetworkKind, key: str, *member: str) -> Describe:
-    """A Direct Connect operation that returns all rows or, if the parameter is given, those with its value."""
+def _direct_connect_operation(parameter: str, kind: NetworkKind, key: str, *member: str) -> Describe:
+    """Build a Direct Connect operation that returns a section's rows, filtered by one optional parameter.
 
-    def describe(document: Document, parse_request: DescribeRequest) -> Answer:
-        wanted = parse_request.parameters.get(parameter)
+    Args:
+        parameter: The parameter of the request to filter by.
+        kind: The section.
+        key: The member of the answer that holds the rows.
+        *member: The path of the row member that is compared; by default the parameter's name.
+    """
+
+    def describe(document: Document, request: DescribeRequest) -> Answer:
+        requested_value = request.parameters.get(parameter)
         path = member or (parameter,)
-        return {key: [row for row in document[kind] if wanted is None or wanted in values(row, path)]}
+        return {key: [row for row in document[kind] if requested_value is None or requested_value in values(row, path)]}
 
     return describe
 
 
-def _interface_routes(document: Document, parse_request: DescribeRequest) -> Answer:
-    return {
-        "routes": document[NetworkKind.VIRTUAL_INTERFACE_ROUTES].get(parse_request.parameters["virtualInterfaceId"], [])
-    }
+def _list_interface_routes(document: Document, request: DescribeRequest) -> Answer:
+    return {"routes": document[NetworkKind.VIRTUAL_INTERFACE_ROUTES].get(request.parameters["virtualInterfaceId"], [])}
 
 
 EC2: Mapping[str, Describe] = {
-    "DescribeVpcs": _listed_rows(NetworkKind.VPCS, "Vpcs"),
-    "DescribeSubnets": _listed_rows(NetworkKind.SUBNETS, "Subnets"),
-    "DescribeRouteTables": _listed_rows(NetworkKind.ROUTE_TABLES, "RouteTables"),
-    "DescribeNetworkAcls": _listed_rows(NetworkKind.NETWORK_ACLS, "NetworkAcls"),
-    "DescribeSecurityGroups": _listed_rows(NetworkKind.SECURITY_GROUPS, "SecurityGroups"),
-    "DescribeNetworkInterfaces": _listed_rows(NetworkKind.INTERFACES, "NetworkInterfaces"),
-    "DescribeInstances": _listed_rows(NetworkKind.INSTANCES, "Reservations", "Instances"),
-    "DescribeVpcPeeringConnections": _listed_rows(NetworkKind.PEERINGS, "VpcPeeringConnections"),
-    "DescribeTransitGateways": _listed_rows(NetworkKind.TRANSIT_GATEWAYS, "TransitGateways"),
-    "DescribeTransitGatewayAttachments": _listed_rows(NetworkKind.TRANSIT_ATTACHMENTS, "TransitGatewayAttachments"),
-    "DescribeTransitGatewayVpcAttachments": _listed_rows(NetworkKind.VPC_ATTACHMENTS, "TransitGatewayVpcAttachments"),
-    "DescribeTransitGatewayPeeringAttachments": _listed_rows(
+    "DescribeVpcs": _section_operation(NetworkKind.VPCS, "Vpcs"),
+    "DescribeSubnets": _section_operation(NetworkKind.SUBNETS, "Subnets"),
+    "DescribeRouteTables": _section_operation(NetworkKind.ROUTE_TABLES, "RouteTables"),
+    "DescribeNetworkAcls": _section_operation(NetworkKind.NETWORK_ACLS, "NetworkAcls"),
+    "DescribeSecurityGroups": _section_operation(NetworkKind.SECURITY_GROUPS, "SecurityGroups"),
+    "DescribeNetworkInterfaces": _section_operation(NetworkKind.INTERFACES, "NetworkInterfaces"),
+    "DescribeInstances": _section_operation(NetworkKind.INSTANCES, "Reservations", "Instances"),
+    "DescribeVpcPeeringConnections": _section_operation(NetworkKind.PEERINGS, "VpcPeeringConnections"),
+    "DescribeTransitGateways": _section_operation(NetworkKind.TRANSIT_GATEWAYS, "TransitGateways"),
+    "DescribeTransitGatewayAttachments": _section_operation(
+        NetworkKind.TRANSIT_ATTACHMENTS, "TransitGatewayAttachments"
+    ),
+    "DescribeTransitGatewayVpcAttachments": _section_operation(
+        NetworkKind.VPC_ATTACHMENTS, "TransitGatewayVpcAttachments"
+    ),
+    "DescribeTransitGatewayPeeringAttachments": _section_operation(
         NetworkKind.TRANSIT_PEERINGS, "TransitGatewayPeeringAttachments"
     ),
-    "SearchTransitGatewayRoutes": _rows_of_object(NetworkKind.TRANSIT_ROUTES, "Routes", "TransitGatewayRouteTableId"),
-    "GetTransitGatewayRouteTablePropagations": _propagations,
-    "DescribeVpnGateways": _listed_rows(NetworkKind.VPN_GATEWAYS, "VpnGateways"),
-    "DescribeVpnConnections": _listed_rows(NetworkKind.VPNS, "VpnConnections"),
-    "DescribeNatGateways": _listed_rows(NetworkKind.NAT_GATEWAYS, "NatGateways"),
-    "GetManagedPrefixListEntries": _rows_of_object(NetworkKind.PREFIX_LISTS, "Entries", "PrefixListId"),
+    "SearchTransitGatewayRoutes": _child_rows_operation(
+        NetworkKind.TRANSIT_ROUTES, "Routes", "TransitGatewayRouteTableId"
+    ),
+    "GetTransitGatewayRouteTablePropagations": _describe_propagations,
+    "DescribeVpnGateways": _section_operation(NetworkKind.VPN_GATEWAYS, "VpnGateways"),
+    "DescribeVpnConnections": _section_operation(NetworkKind.VPNS, "VpnConnections"),
+    "DescribeNatGateways": _section_operation(NetworkKind.NAT_GATEWAYS, "NatGateways"),
+    "GetManagedPrefixListEntries": _child_rows_operation(NetworkKind.PREFIX_LISTS, "Entries", "PrefixListId"),
 }
 """The EC2 operations that are answered from the document."""
 
 DIRECT_CONNECT: Mapping[str, Describe] = {
-    "DescribeConnections": _direct_connect_rows("connectionId", NetworkKind.DX_CONNECTIONS, "connections"),
-    "DescribeVirtualInterfaces": _direct_connect_rows(
+    "DescribeConnections": _direct_connect_operation("connectionId", NetworkKind.DX_CONNECTIONS, "connections"),
+    "DescribeVirtualInterfaces": _direct_connect_operation(
         "virtualInterfaceId", NetworkKind.VIRTUAL_INTERFACES, "virtualInterfaces"
     ),
-    "ListVirtualInterfaceRoutes": _interface_routes,
-    "DescribeDirectConnectGateways": _direct_connect_rows(
+    "ListVirtualInterfaceRoutes": _list_interface_routes,
+    "DescribeDirectConnectGateways": _direct_connect_operation(
         "directConnectGatewayId", NetworkKind.DX_GATEWAYS, "directConnectGateways"
     ),
-    "DescribeDirectConnectGatewayAssociations": _direct_connect_rows(
+    "DescribeDirectConnectGatewayAssociations": _direct_connect_operation(
         "associatedGatewayId",
         NetworkKind.DX_ASSOCIATIONS,
         "directConnectGatewayAssociations",
         "associatedGateway",
         "id",
     ),
-    "DescribeDirectConnectGatewayAttachments": _direct_connect_rows(
+    "DescribeDirectConnectGatewayAttachments": _direct_connect_operation(
         "directConnectGatewayId", NetworkKind.DX_ATTACHMENTS, "directConnectGatewayAttachments"
     ),
 }
@@ -142,9 +166,9 @@ ROWS: Mapping[str, tuple[str, ...]] = {
     "GetTransitGatewayRouteTablePropagations": ("TransitGatewayRouteTablePropagations",),
     "GetManagedPrefixListEntries": ("Entries",),
 }
-"""The members below which EC2's answers have their rows."""
+"""For each EC2 operation, the path of members at which its answer has the rows."""
 
-_OTHER_NAMES: Mapping[str, str] = {
+_IRREGULAR_FILTER_MEMBERS: Mapping[str, str] = {
     "addresses": "PrivateIpAddresses",
     "association": "Associations",
     "attachment.vpc-id": "VpcAttachments.VpcId",
@@ -156,25 +180,25 @@ _OTHER_NAMES: Mapping[str, str] = {
     "route-search.exact-match": "DestinationCidrBlock",
     "status-code": "Status.Code",
 }
-"""Filters, or their first parts, whose name is not that of the member in lower case with hyphens."""
+"""The row members for those filter names, or first parts of names, that do not simply convert to PascalCase."""
 
 
-def select_rows(rows: Sequence[Row], parse_request: DescribeRequest) -> list[Row]:
-    """The rows that have a requested id and match every filter."""
-    found = list(rows)
-    for member, wanted in parse_request.ids.items():
-        there = {row.get(member) for row in rows}
-        if missing := [name for name in wanted if name not in there]:
+def select_rows(rows: Sequence[Row], request: DescribeRequest) -> list[Row]:
+    """Return the rows that have a requested id and match every filter; raise AwsError for an unknown id."""
+    selected = list(rows)
+    for member, requested_ids in request.ids.items():
+        existing_ids = {row.get(member) for row in rows}
+        if missing := [name for name in requested_ids if name not in existing_ids]:
             kind = "Group" if member == "GroupId" else f"{member.removesuffix('Id')}ID"
             raise AwsError(f"Invalid{kind}.NotFound", f"The ID '{', '.join(missing)}' does not exist")
-        found = [row for row in found if row.get(member) in wanted]
-    for name, patterns in parse_request.filters.items():
-        found = [row for row in found if _matches_filter(row, name, patterns)]
-    return found
+        selected = [row for row in selected if row.get(member) in requested_ids]
+    for name, patterns in request.filters.items():
+        selected = [row for row in selected if _matches_filter(row, name, patterns)]
+    return selected
 
 
 def values(row: object, path: Sequence[str]) -> Iterator[object]:
-    """All values at a path of members; lists on the path are searched item by item."""
+    """Yield all values at a path of members. Lists on the path are searched item by item."""
     if isinstance(row, list):
         for item in row:
             yield from values(item, path)
@@ -185,10 +209,16 @@ def values(row: object, path: Sequence[str]) -> Iterator[object]:
 
 
 def member_paths(name: str) -> tuple[tuple[str, ...], ...]:
-    """The member paths for a filter: `vpc-id` is VpcId; `group-id` is GroupId, also below Groups."""
+    """Return the paths of the row members that a filter tests.
+
+    For example, `vpc-id` tests `VpcId`, and `group-id` tests both `GroupId` and `Groups.GroupId`.
+    """
     first, dot, rest = name.partition(".")
-    spelt = _OTHER_NAMES.get(name) or f"{_OTHER_NAMES.get(first, _camel(first))}{dot}{_camel(rest)}"
-    path = tuple(spelt.split("."))
+    dotted_path = (
+        _IRREGULAR_FILTER_MEMBERS.get(name)
+        or f"{_IRREGULAR_FILTER_MEMBERS.get(first, _to_pascal_case(first))}{dot}{_to_pascal_case(rest)}"
+    )
+    path = tuple(dotted_path.split("."))
     if name == "group-id":
         return (path, ("Groups", *path))
     return (path,)
@@ -197,21 +227,21 @@ def member_paths(name: str) -> tuple[tuple[str, ...], ...]:
 def _matches_filter(row: Row, name: str, patterns: Sequence[str]) -> bool:
     if name.startswith("tag:") or name in ("tag-key", "tag-value"):
         return False  # the document has no tags
-    texts = [_text(value) for path in member_paths(name) for value in values(row, path)]
-    return any(_pattern(pattern).fullmatch(text) for pattern in patterns for text in texts)
+    texts = [_filter_text(value) for path in member_paths(name) for value in values(row, path)]
+    return any(_wildcard_regex(pattern).fullmatch(text) for pattern in patterns for text in texts)
 
 
-def _pattern(wildcards: str) -> re.Pattern[str]:
-    """The pattern for a filter value, in which `*` and `?` are wildcards (EC2 user guide, "List and filter")."""
+def _wildcard_regex(wildcards: str) -> re.Pattern[str]:
+    """Compile a filter value, in which `*` and `?` are wildcards (EC2 user guide, "List and filter")."""
     return re.compile(re.escape(wildcards).replace(r"\*", ".*").replace(r"\?", "."), re.DOTALL)
 
 
-def _text(value: object) -> str:
+def _filter_text(value: object) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     return str(value)
 
 
-def _camel(words: str) -> str:
-    """`vpc-id` as VpcId; works on each part between dots."""
+def _to_pascal_case(words: str) -> str:
+    """Convert `vpc-id` to `VpcId`, separately for each part between dots."""
     return ".".join("".join(word[:1].upper() + word[1:] for word in part.split("-")) for part in words.split("."))

@@ -1,7 +1,8 @@
 """Copies the lab's VPC, subnets, security groups and HSM interfaces into moto's EC2, with the same ids.
 
-So routes, peerings and network ACLs that users create in moto can refer to them. Objects that the lab has removed are
-removed from moto too.
+The lab keeps its own description of its network, and leaves the rest of EC2 to the library moto. The copies let routes,
+peerings and network ACLs that users create in moto refer to the lab's objects. `MotoService` calls `NetworkMirror`
+before each EC2 request, which also removes the copies of objects that the lab has deleted.
 """
 
 from __future__ import annotations
@@ -15,17 +16,17 @@ from typing import Any
 from hsmctl.lab.aws.cloudhsm_request import LabVpc
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord
 
-_VPC_PREFIX = 18
+_VPC_PREFIX_LENGTH = 18
 """Prefix length of the VPC, as in the lab's network document (`address_plan`)."""
 _GROUP_PREFIX = "cloudhsm-cluster-"
 _INTERFACE_PREFIX = "CloudHSM "
 
 Clusters = Callable[[], Sequence[ClusterRecord]]
-"""The current clusters of the lab's region."""
+"""A function that returns the current clusters of the lab's region."""
 
 
 class NetworkMirror:
-    """Updates moto's EC2; called before each EC2 request."""
+    """Updates moto's EC2 before each request. `client_groups` are the client hosts' security group ids."""
 
     def __init__(self, vpc: LabVpc, clusters: Clusters, client_groups: Sequence[str]) -> None:
         self._client_groups = client_groups
@@ -33,22 +34,22 @@ class NetworkMirror:
         self._clusters = clusters
 
     def __call__(self, region: str) -> None:
-        """Create the EC2 of a region; in the lab's region, also update it."""
+        """Make sure that moto has an EC2 backend for the region, and update that of the lab's region."""
         from moto.ec2.models import ec2_backends
 
         account = ec2_backends[self._vpc.account_id]
-        for name in {region, self._vpc.region}:
-            if name in account.regions:
+        for region_name in {region, self._vpc.region}:
+            if region_name in account.regions:
                 # The default VPC of a region must get the same ids after each start, whatever request comes first.
-                _seed(f"{self._vpc.account_id}/{name}")
-                backend = account[name]
-                if name == self._vpc.region:
-                    self._mirror(backend)
+                _seed_moto_random(f"{self._vpc.account_id}/{region_name}")
+                backend = account[region_name]
+                if region_name == self._vpc.region:
+                    self._update_backend(backend)
 
-    def _mirror(self, backend: Any) -> None:  # noqa: ANN401 - moto has no types
+    def _update_backend(self, backend: Any) -> None:  # noqa: ANN401 - moto has no types
         if self._vpc.vpc_id not in backend.vpcs:
             self._make_vpc(backend)
-        # While the journal is repeated after a restart, VPCs and subnets of users are missing at first.
+        # After a restart, users' VPCs and subnets are missing until their requests have been replayed.
         clusters = [cluster for cluster in self._clusters() if cluster.vpc_id in backend.vpcs]
         self._mirror_groups(backend, {cluster.security_group: cluster for cluster in clusters})
         subnets = {subnet_id for zone in backend.subnets.values() for subnet_id in zone}
@@ -62,31 +63,31 @@ class NetworkMirror:
 
     def _make_vpc(self, backend: Any) -> None:  # noqa: ANN401 - moto has no types
         subnets = self._vpc.subnets
-        network = IPv4Network(next(iter(subnets.values())).cidr).supernet(new_prefix=_VPC_PREFIX)
-        with _fixed_id("vpcs.random_vpc_id", self._vpc.vpc_id):
+        network = IPv4Network(next(iter(subnets.values())).cidr).supernet(new_prefix=_VPC_PREFIX_LENGTH)
+        with _force_id("vpcs.random_vpc_id", self._vpc.vpc_id):
             backend.create_vpc(str(network), tags=[{"Key": "Name", "Value": "hsmctl lab"}])
         for zone, subnet in subnets.items():
-            with _fixed_id("subnets.random_subnet_id", subnet.subnet_id):
+            with _force_id("subnets.random_subnet_id", subnet.subnet_id):
                 backend.create_subnet(self._vpc.vpc_id, subnet.cidr, availability_zone=zone)
         for group_id in self._client_groups:  # so that rules can refer to them
-            with _fixed_id("security_groups.random_security_group_id", group_id):
+            with _force_id("security_groups.random_security_group_id", group_id):
                 backend.create_security_group(group_id, "client host", vpc_id=self._vpc.vpc_id)
 
-    def _mirror_groups(self, backend: Any, wanted: Mapping[str, ClusterRecord]) -> None:  # noqa: ANN401 - moto has no types
+    def _mirror_groups(self, backend: Any, clusters_by_group: Mapping[str, ClusterRecord]) -> None:  # noqa: ANN401 - moto has no types
         """Create the security group of each cluster (user guide, configure-sg); remove those of deleted clusters."""
-        there = {group.id: group for groups in backend.groups.values() for group in groups.values()}
-        for group in there.values():
-            if group.name.startswith(_GROUP_PREFIX) and group.id not in wanted:
+        existing_groups = {group.id: group for groups in backend.groups.values() for group in groups.values()}
+        for group in existing_groups.values():
+            if group.name.startswith(_GROUP_PREFIX) and group.id not in clusters_by_group:
                 del backend.groups[group.vpc_id][group.id]
-        for group_id, cluster in wanted.items():
-            if group_id not in there:
+        for group_id, cluster in clusters_by_group.items():
+            if group_id not in existing_groups:
                 _make_group(backend, group_id, cluster.cluster_id, cluster.vpc_id)
 
 
 def _make_group(backend: Any, group_id: str, cluster_id: str, vpc_id: str) -> None:  # noqa: ANN401 - moto has no types
-    _seed(group_id)
+    _seed_moto_random(group_id)
     name = f"{_GROUP_PREFIX}{cluster_id}-sg"
-    with _fixed_id("security_groups.random_security_group_id", group_id):
+    with _force_id("security_groups.random_security_group_id", group_id):
         backend.create_security_group(name, "CloudHSM cluster security group", vpc_id=vpc_id)
     members = [{"GroupId": group_id}]
     for authorize in (backend.authorize_security_group_ingress, backend.authorize_security_group_egress):
@@ -94,8 +95,8 @@ def _make_group(backend: Any, group_id: str, cluster_id: str, vpc_id: str) -> No
 
 
 def _make_interface(backend: Any, hsm: HsmRecord, cluster: ClusterRecord) -> None:  # noqa: ANN401 - moto has no types
-    _seed(hsm.eni_id)
-    with _fixed_id("elastic_network_interfaces.random_eni_id", hsm.eni_id):
+    _seed_moto_random(hsm.eni_id)
+    with _force_id("elastic_network_interfaces.random_eni_id", hsm.eni_id):
         interface = backend.create_network_interface(
             hsm.subnet_id,
             hsm.address,
@@ -107,24 +108,25 @@ def _make_interface(backend: Any, hsm: HsmRecord, cluster: ClusterRecord) -> Non
 
 
 def _mirrored_interfaces(backend: Any) -> list[str]:  # noqa: ANN401 - moto has no types
-    """The HSM interfaces in moto."""
+    """Return the ids of the HSM interfaces that were copied into moto."""
     return [eni_id for eni_id, eni in backend.enis.items() if eni.description.startswith(_INTERFACE_PREFIX)]
 
 
-def _seed(seed: str) -> None:
+def _seed_moto_random(seed: str) -> None:
+    """Seed moto's random numbers, so that the ids it generates next are the same after each restart."""
     from moto.moto_api._internal import mock_random
 
     mock_random.seed(seed)
 
 
 @contextmanager
-def _fixed_id(maker: str, identifier: str) -> Iterator[None]:
-    """Make moto use this id for the next object, by replacing `module.function` of its EC2 models."""
-    module_name, _, function = maker.partition(".")
+def _force_id(generator_path: str, identifier: str) -> Iterator[None]:
+    """Make moto give new objects this id, by patching the generator `module.function` of its EC2 models."""
+    module_name, _, function_name = generator_path.partition(".")
     module = import_module(f"moto.ec2.models.{module_name}")
-    usual = getattr(module, function)
-    setattr(module, function, lambda: identifier)
+    original_generator = getattr(module, function_name)
+    setattr(module, function_name, lambda: identifier)
     try:
         yield
     finally:
-        setattr(module, function, usual)
+        setattr(module, function_name, original_generator)

@@ -1,4 +1,8 @@
-"""EC2's query protocol: requests are forms, answers are XML; names come from botocore's description of EC2."""
+"""EC2's query protocol, for the EC2 operations that the lab answers itself.
+
+A request is a URL-encoded form, and an answer is XML. The XML element names come from botocore's service model of EC2,
+in which a "shape" is the description of a type.
+"""
 
 from __future__ import annotations
 
@@ -33,37 +37,43 @@ def parse_form(body: bytes) -> Form:
     return dict(parse_qsl(body.decode(errors="replace"), keep_blank_values=True))
 
 
-def parse_request(given: Form) -> DescribeRequest:
-    """The selection in the parameters of a describe request."""
-    names = {}
+def parse_request(form: Form) -> DescribeRequest:
+    """Extract the ids, filters and single-valued parameters from the form of a describe request."""
+    filter_names_by_number = {}
     filters = dict[str, list[str]]()
     ids = dict[str, list[str]]()
-    for key, value in given.items():
+    for key, value in form.items():
         if match := _FILTER_NAME.fullmatch(key):
-            names[match[1]] = value
+            filter_names_by_number[match[1]] = value
             filters[value] = []
-    for key, value in given.items():
-        if (match := _FILTER_VALUE.fullmatch(key)) and match[1] in names:
-            filters[names[match[1]]].append(value)
+    for key, value in form.items():
+        if (match := _FILTER_VALUE.fullmatch(key)) and match[1] in filter_names_by_number:
+            filters[filter_names_by_number[match[1]]].append(value)
         elif match := _LISTED_ID.fullmatch(key):
             ids.setdefault(match[1], []).append(value)
-    single = {key: value for key, value in given.items() if "." not in key}
-    return DescribeRequest(parameters=single, ids=ids, filters=filters)
+    single_parameters = {key: value for key, value in form.items() if "." not in key}
+    return DescribeRequest(parameters=single_parameters, ids=ids, filters=filters)
 
 
 class Ec2Model:
-    """EC2's answers as botocore describes them."""
+    """Validates filters and writes answers according to botocore's service model of EC2."""
 
-    def check_filters(self, operation: str, row: tuple[str, ...], asked: DescribeRequest) -> None:
-        """Check that every filter names a member of the rows, which are at the path `row` in the answer."""
-        for name in asked.filters:
-            known = any(self._has(self._output(operation), (*row, *path)) for path in member_paths(name))
-            if not known and not name.startswith("tag"):
+    def check_filters(self, operation: str, row_path: tuple[str, ...], request: DescribeRequest) -> None:
+        """Raise AwsError unless each filter names a member of the objects that the operation lists.
+
+        Args:
+            row_path: The path of members at which the operation's answer has those objects.
+        """
+        for name in request.filters:
+            is_known = any(
+                self._has_path(self._output_shape(operation), (*row_path, *path)) for path in member_paths(name)
+            )
+            if not is_known and not name.startswith("tag"):
                 raise AwsError("InvalidParameterValue", f"The filter '{name}' is invalid")
 
     def answer(self, operation: str, result: Mapping[str, Any]) -> Answer:
-        """Write an answer as XML; raises KeyError for a member that the description lacks."""
-        body = "".join(self._members(self._output(operation), result))
+        """Write an operation's result as XML. Raises KeyError for a member that the model lacks."""
+        body = "".join(self._members_to_xml(self._output_shape(operation), result))
         head = f'<?xml version="1.0" encoding="UTF-8"?>\n<{operation}Response xmlns="{NAMESPACE}">'
         text = f"{head}<requestId>{uuid.uuid4()}</requestId>{body}</{operation}Response>"
         return Answer(body=text.encode(), content_type="text/xml")
@@ -74,38 +84,38 @@ class Ec2Model:
             document: dict[str, Any] = json.load(stream)
         return document
 
-    def _output(self, operation: str) -> Mapping[str, Any]:
+    def _output_shape(self, operation: str) -> Mapping[str, Any]:
         output = self._document["operations"][operation].get("output")
         if output is None:
             return {"type": "structure", "members": {}}
-        return self._shape(output)
+        return self._shape_of(output)
 
-    def _shape(self, member: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _shape_of(self, member: Mapping[str, Any]) -> Mapping[str, Any]:
         shape: Mapping[str, Any] = self._document["shapes"][member["shape"]]
         return shape
 
-    def _has(self, shape: Mapping[str, Any], path: tuple[str, ...]) -> bool:
-        """Whether a path of members exists; lists on the path are followed to their items."""
+    def _has_path(self, shape: Mapping[str, Any], path: tuple[str, ...]) -> bool:
+        """Return whether a shape has this path of members. Lists on the path are followed to their items."""
         if shape["type"] == "list":
-            return self._has(self._shape(shape["member"]), path)
+            return self._has_path(self._shape_of(shape["member"]), path)
         if not path:
             return True
         member = shape.get("members", {}).get(path[0])
-        return member is not None and self._has(self._shape(member), path[1:])
+        return member is not None and self._has_path(self._shape_of(member), path[1:])
 
-    def _members(self, shape: Mapping[str, Any], value: Mapping[str, Any]) -> Iterator[str]:
+    def _members_to_xml(self, shape: Mapping[str, Any], value: Mapping[str, Any]) -> Iterator[str]:
         for name, item in value.items():
             member = shape["members"][name]
             tag = member.get("locationName", name)
-            yield f"<{tag}>{self._content(self._shape(member), item)}</{tag}>"
+            yield f"<{tag}>{self._value_to_xml(self._shape_of(member), item)}</{tag}>"
 
-    def _content(self, shape: Mapping[str, Any], value: Any) -> str:  # noqa: ANN401 - JSON
+    def _value_to_xml(self, shape: Mapping[str, Any], value: Any) -> str:  # noqa: ANN401 - JSON
         match shape["type"]:
             case "structure":
-                return "".join(self._members(shape, value))
+                return "".join(self._members_to_xml(shape, value))
             case "list":
-                inner = self._shape(shape["member"])
-                return "".join(f"<item>{self._content(inner, item)}</item>" for item in value)
+                item_shape = self._shape_of(shape["member"])
+                return "".join(f"<item>{self._value_to_xml(item_shape, item)}</item>" for item in value)
             case "boolean":
                 return "true" if value else "false"
             case _:

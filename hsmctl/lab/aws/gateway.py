@@ -1,7 +1,8 @@
-"""The lab's HTTP endpoint, for AWS requests and for control calls.
+"""The single HTTP endpoint of the lab (the local CloudHSM emulator), served by the lab's daemon.
 
-AWS requests need a known access key; the router answers them, and errors have AWS's format. Control calls are below
-`/_hsmctl/`: `health` is open to all, the others need the control token.
+AWS requests need a known access key id. They are passed to the router, and errors are written in AWS's format. Paths
+below `/_hsmctl/` are "control calls", with which the lab's own commands talk to the daemon: `health` is open to all,
+and the others need the control token.
 """
 
 from __future__ import annotations
@@ -62,13 +63,13 @@ class Gateway:
         self._credentials = credentials
         self.last_call = time.monotonic()
         """Monotonic time of the last request."""
-        self._control = control
+        self._control_handlers = control
         self._cbor = CborProtocol()
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Answer an HTTP request (PEP 3333)."""
         self.last_call = time.monotonic()
-        headers = _headers(environ)
+        headers = _request_headers(environ)
         body = environ["wsgi.input"].read(int(headers.get("content-length") or 0))
         path = environ["PATH_INFO"]
         if path.startswith(CONTROL):
@@ -90,7 +91,7 @@ class Gateway:
         return [answer.body]
 
     def _answer_in_its_protocol(self, call: Call | None, headers: Mapping[str, str]) -> Answer:
-        """Answer an AWS request in JSON 1.1, CBOR or XML, as it was made."""
+        """Answer an AWS request in its own protocol: JSON 1.1, CBOR or XML. An unsigned `call` is None."""
         if not speaks_cbor(headers):
             if call:
                 return self._answer_aws(call)
@@ -98,15 +99,17 @@ class Gateway:
         if call is None:
             return self._cbor.answer(error_answer(unsigned(headers), headers))
         try:
-            asked = self._cbor.request(call)
+            json_call = self._cbor.request(call)
         except AwsError as error:
             return self._cbor.answer(error_answer(error, headers))
-        return self._cbor.answer(self._answer_aws(asked), asked)
+        return self._cbor.answer(self._answer_aws(json_call), json_call)
 
     def _answer_aws(self, call: Call) -> Answer:
-        """Answer an AWS request, or explain its refusal."""
+        """Check the access key and route an AWS request. An AwsError is turned into an error answer."""
         try:
-            if not _equal(call.access_key_id, self._credentials.access_key_id) and not self._router.issued(call):
+            if not _credentials_match(call.access_key_id, self._credentials.access_key_id) and not self._router.issued(
+                call
+            ):
                 raise unknown_key(call)
             return self._router.answer(call)
         except AwsError as error:
@@ -116,16 +119,16 @@ class Gateway:
     def _answer_control(self, name: str, headers: Mapping[str, str], body: bytes) -> Answer:
         """Answer a control call."""
         if name == "health":
-            return _json({"pid": os.getpid()})
-        if not _equal(headers.get(CONTROL_HEADER.lower(), ""), self._credentials.control_token):
-            return _json({"error": {"what": "control call refused", "why": "wrong control token"}}, 403)
-        if name not in self._control:
-            return _json({"error": {"what": f"no control call {name}"}}, 404)
+            return _json_answer({"pid": os.getpid()})
+        if not _credentials_match(headers.get(CONTROL_HEADER.lower(), ""), self._credentials.control_token):
+            return _json_answer({"error": {"what": "control call refused", "why": "wrong control token"}}, 403)
+        if name not in self._control_handlers:
+            return _json_answer({"error": {"what": f"no control call {name}"}}, 404)
         try:
-            return _json(self._control[name](json.loads(body or b"{}")))
+            return _json_answer(self._control_handlers[name](json.loads(body or b"{}")))
         except HsmctlError as error:
-            described = {"what": error.what, "why": error.why, "hint": error.hint, "exit_code": int(error.exit_code)}
-            return _json({"error": described}, 409)
+            error_fields = {"what": error.what, "why": error.why, "hint": error.hint, "exit_code": int(error.exit_code)}
+            return _json_answer({"error": error_fields}, 409)
 
 
 def serve(app: WSGIApplication, host: str, port: int = 0) -> BaseWSGIServer:
@@ -135,10 +138,10 @@ def serve(app: WSGIApplication, host: str, port: int = 0) -> BaseWSGIServer:
         OSError: the address cannot be bound.
     """
     with socket.create_server((host, port)) as listener:
-        return make_server(host, port, app, threaded=True, request_handler=_Handler, fd=listener.fileno())
+        return make_server(host, port, app, threaded=True, request_handler=_LoggingRequestHandler, fd=listener.fileno())
 
 
-class _Handler(WSGIRequestHandler):
+class _LoggingRequestHandler(WSGIRequestHandler):
     """Writes requests to the log instead of standard error."""
 
     protocol_version = "HTTP/1.1"
@@ -147,20 +150,22 @@ class _Handler(WSGIRequestHandler):
         _log.log(logging.ERROR if type == "error" else logging.DEBUG, message, *args)
 
 
-def _headers(environ: WSGIEnvironment) -> dict[str, str]:
-    """The request headers, by lower-case name."""
-    named = {key[5:].replace("_", "-").lower(): value for key, value in environ.items() if key.startswith("HTTP_")}
-    return named | {
+def _request_headers(environ: WSGIEnvironment) -> dict[str, str]:
+    """Return the request's headers, by lower-case name."""
+    http_headers = {
+        key[5:].replace("_", "-").lower(): value for key, value in environ.items() if key.startswith("HTTP_")
+    }
+    return http_headers | {
         "content-type": environ.get("CONTENT_TYPE", ""),
         "content-length": environ.get("CONTENT_LENGTH", ""),
     }
 
 
-def _equal(given: str, expected: str) -> bool:
+def _credentials_match(presented: str, expected: str) -> bool:
     """Compare two credentials in constant time."""
-    return hmac.compare_digest(given.encode(), expected.encode())
+    return hmac.compare_digest(presented.encode(), expected.encode())
 
 
-def _json(answer: Mapping[str, Any], status: int = 200) -> Answer:
-    """The answer to a control call."""
+def _json_answer(answer: Mapping[str, Any], status: int = 200) -> Answer:
+    """Return the HTTP answer to a control call."""
     return Answer(body=json.dumps(answer).encode(), content_type="application/json", status=status)

@@ -1,7 +1,10 @@
-"""The inbound rules that users have added to security groups, so that the lab's network can obey them.
+"""Tracks users' changes to the inbound rules of security groups, so that the lab's emulated network obeys them.
 
-moto has the rules. A copy is kept in a file, because the network is needed long before moto is loaded. The rules that
-the lab itself gives client hosts in other networks are not in moto; a second file lists those that users have revoked.
+The library moto handles the EC2 requests and holds the rules. A copy is kept in a file, because the network is needed
+long before moto is loaded.
+
+The lab also has built-in rules, which admit client hosts in other networks. They are not in moto, but only in the
+network document (the lab's own description of its network). A second file lists those that users have revoked.
 """
 
 from __future__ import annotations
@@ -20,18 +23,18 @@ from hsmctl.lab.folder import write_private
 from hsmctl.lab.network.vpc import HSM_PORTS, Document, Row
 
 _REVOKE = "RevokeSecurityGroupIngress"
-_CHANGES = ("AuthorizeSecurityGroupIngress", _REVOKE, "ModifySecurityGroupRules")
-_DESCRIBE = b"Action=DescribeSecurityGroups&Version=2016-11-15"
+_CHANGING_OPERATIONS = ("AuthorizeSecurityGroupIngress", _REVOKE, "ModifySecurityGroupRules")
+_DESCRIBE_GROUPS_FORM = b"Action=DescribeSecurityGroups&Version=2016-11-15"
 
 
 class GroupRules:
-    """Follows the changes of inbound rules in the lab's region."""
+    """Intercepts the EC2 requests that change inbound rules in the lab's region."""
 
-    def __init__(self, path: Path, region: str, rest: AwsService) -> None:
+    def __init__(self, path: Path, region: str, moto: AwsService) -> None:
         self._path = path
         self._revoked_path = path.with_name("revoked-rules.json")
         self._region = region
-        self._rest = rest
+        self._moto = moto
         self._lock = threading.Lock()
         self.on_change: Callable[[], None] = lambda: None
         """Called before a change is answered."""
@@ -39,71 +42,79 @@ class GroupRules:
         """Returns the lab's network, with its own rules."""
 
     def gaps(self) -> Mapping[tuple[str, str], Gap]:
-        """The handlers by service and operation."""
-        return {("ec2", operation): self._change for operation in _CHANGES}
+        """Return the handlers that the router calls instead of moto, by service and operation."""
+        return {("ec2", operation): self._handle_change for operation in _CHANGING_OPERATIONS}
 
     def inbound(self) -> Mapping[str, list[Row]]:
-        """The rules by the id of their group, in the format of DescribeSecurityGroups."""
+        """Return the copy of moto's inbound rules, by group id, in the format of DescribeSecurityGroups."""
         if not self._path.exists():
             return {}
         rules: Mapping[str, list[Row]] = json.loads(self._path.read_text())
         return rules
 
     def remove_revoked(self, document: Document) -> None:
-        """Take the lab's own rules that users have revoked out of its network."""
-        revoked = self._revoked()
+        """Remove the built-in rules that users have revoked from a network document."""
+        revoked = self._read_revoked_ranges()
         for group in document["SecurityGroups"]:
             if ranges := revoked.get(group["GroupId"]):
-                group["IpPermissions"] = [rule for rule in group["IpPermissions"] if _ranges(rule).isdisjoint(ranges)]
+                group["IpPermissions"] = [
+                    rule for rule in group["IpPermissions"] if _cidr_ranges(rule).isdisjoint(ranges)
+                ]
 
-    def _revoked(self) -> dict[str, list[str]]:
-        """Return the address ranges by the id of their group."""
+    def _read_revoked_ranges(self) -> dict[str, list[str]]:
+        """Return the CIDR ranges of the revoked built-in rules, by group id."""
         if not self._revoked_path.exists():
             return {}
         revoked: dict[str, list[str]] = json.loads(self._revoked_path.read_text())
         return revoked
 
-    def _revoke_own_rules(self, form: Form) -> bool:
-        """Revoke the address ranges of a request, if the lab's own rules allow all of them; returns whether they do."""
+    def _revoke_built_in_rules(self, form: Form) -> bool:
+        """Record the revocation and return True if the request names only built-in rules."""
         group_id = form.get("GroupId", "")
         ranges = {value for name, value in form.items() if name.endswith("CidrIp")}
         ports = {value for name, value in form.items() if name.endswith(("FromPort", "ToPort"))}
         groups = [group for group in self.document()["SecurityGroups"] if group["GroupId"] == group_id]
-        own_ranges = {cidr for group in groups for rule in group["IpPermissions"] for cidr in _ranges(rule)}
-        if not ranges or not ranges <= own_ranges or ports != set(map(str, HSM_PORTS)) or form.get("DryRun") == "true":
+        built_in_ranges = {cidr for group in groups for rule in group["IpPermissions"] for cidr in _cidr_ranges(rule)}
+        if (
+            not ranges
+            or not ranges <= built_in_ranges
+            or ports != set(map(str, HSM_PORTS))
+            or form.get("DryRun") == "true"
+        ):
             return False
         with self._lock:
-            revoked = self._revoked()
+            revoked = self._read_revoked_ranges()
             revoked.setdefault(group_id, []).extend(sorted(ranges))
             write_private(self._revoked_path, json.dumps(revoked).encode())
         return True
 
-    def _change(self, call: Call) -> Answer:
+    def _handle_change(self, call: Call) -> Answer:
+        """Revoke built-in rules, or else let moto make the change and refresh the copy of its rules."""
         form = parse_form(call.body)
-        if call.region == self._region and form.get("Action") == _REVOKE and self._revoke_own_rules(form):
+        if call.region == self._region and form.get("Action") == _REVOKE and self._revoke_built_in_rules(form):
             self.on_change()
             return Ec2Model().answer(_REVOKE, {"Return": True})
-        answer = self._rest.answer(call)
+        answer = self._moto.answer(call)
         if call.region != self._region or answer.status != 200:
             return answer
         with self._lock:
-            listing = self._rest.answer(replace(call, body=_DESCRIBE))
+            listing = self._moto.answer(replace(call, body=_DESCRIBE_GROUPS_FORM))
             groups = ElementTree.fromstring(listing.body).findall("{*}securityGroupInfo/*")  # noqa: S314 - moto's answer
-            rules = {group.findtext("{*}groupId"): _inbound(group) for group in groups}
+            rules = {group.findtext("{*}groupId"): _parse_inbound_rules(group) for group in groups}
             write_private(self._path, json.dumps(rules).encode())
         self.on_change()
         return answer
 
 
-def _ranges(rule: Row) -> set[str]:
+def _cidr_ranges(rule: Row) -> set[str]:
     return {entry["CidrIp"] for entry in rule.get("IpRanges", ())}
 
 
-def _inbound(group: ElementTree.Element) -> list[Row]:
-    return [_rule(rule) for rule in group.findall("{*}ipPermissions/*")]
+def _parse_inbound_rules(group: ElementTree.Element) -> list[Row]:
+    return [_parse_rule(rule) for rule in group.findall("{*}ipPermissions/*")]
 
 
-def _rule(rule: ElementTree.Element) -> Row:
+def _parse_rule(rule: ElementTree.Element) -> Row:
     row: Row = {
         "IpProtocol": rule.findtext("{*}ipProtocol"),
         "IpRanges": [{"CidrIp": cidr.text} for cidr in rule.findall("{*}ipRanges/*/{*}cidrIp")],

@@ -1,6 +1,8 @@
-"""Check JSON 1.1 requests and answers against botocore's description of a service, with AWS's error messages.
+"""Validates requests and writes answers in AWS's JSON 1.1 protocol, for the services that the lab emulates.
 
-The description is read directly, because importing botocore's loader takes a fifth of a second.
+The rules come from botocore's service model, in which a "shape" describes a type and its constraints. Violations are
+reported in AWS's own words. The model file is read directly, because importing botocore's loader takes a fifth of a
+second.
 """
 
 from __future__ import annotations
@@ -22,9 +24,9 @@ from hsmctl.lab.aws.protocol import Answer, AwsError, Call
 Members = Mapping[str, Any]
 """The members of a request or answer, by name."""
 
-_DATA = Path(botocore.__file__).parent / "data"
+_BOTOCORE_DATA = Path(botocore.__file__).parent / "data"
 
-_TYPES: Mapping[str, type | tuple[type, ...]] = {
+_PYTHON_TYPES: Mapping[str, type | tuple[type, ...]] = {
     "structure": dict,
     "map": dict,
     "list": list,
@@ -38,15 +40,15 @@ _TYPES: Mapping[str, type | tuple[type, ...]] = {
 
 
 class JsonModel:
-    """Requests and answers of one service."""
+    """The service model of one AWS service, loaded on first use."""
 
-    def __init__(self, service: str, version: str, invalid: str) -> None:
-        """Use the description of `service` in API `version`; `invalid` is the code of its validation errors."""
-        self._path = _DATA / service / version / "service-2.json.gz"
-        self._invalid = invalid
+    def __init__(self, service: str, version: str, validation_error_code: str) -> None:
+        """Use botocore's model of `service` in API `version`. Invalid requests get `validation_error_code`."""
+        self._path = _BOTOCORE_DATA / service / version / "service-2.json.gz"
+        self._validation_error_code = validation_error_code
 
     def operation(self, call: Call) -> str:
-        """The operation that a request names."""
+        """Return the operation that a request names; raise AwsError if the service does not have it."""
         prefix, _, name = call.headers.get("x-amz-target", "").partition(".")
         if prefix != self._document["metadata"]["targetPrefix"] or name not in self._document["operations"]:
             raise AwsError("UnknownOperationException", f"Unknown operation {name or '(none)'}")
@@ -54,28 +56,30 @@ class JsonModel:
 
     def request(self, operation: str, body: bytes) -> Members:
         """Parse and check the input of an operation; members that are null are left out."""
-        shape = self._document["operations"][operation]["input"]["shape"]
+        shape_name = self._document["operations"][operation]["input"]["shape"]
         try:
-            given = json.loads(body or b"{}")
+            members = json.loads(body or b"{}")
         except ValueError as error:
             raise AwsError("SerializationException", "The request is not JSON") from error
-        wrong = list(self._violations(shape, given, ""))
-        if wrong:
-            plural = "s" if len(wrong) > 1 else ""
-            text = f"{len(wrong)} validation error{plural} detected: {'; '.join(wrong)}"
-            raise AwsError(self._invalid, text)
-        return {name: value for name, value in given.items() if value is not None}
+        violations = list(self._violations(shape_name, members, ""))
+        if violations:
+            plural = "s" if len(violations) > 1 else ""
+            text = f"{len(violations)} validation error{plural} detected: {'; '.join(violations)}"
+            raise AwsError(self._validation_error_code, text)
+        return {name: value for name, value in members.items() if value is not None}
 
     def answer(self, operation: str, result: Members) -> Answer:
         """Write the output of an operation without members that are None; raises KeyError for unknown members."""
         shape = self._document["operations"][operation]["output"]["shape"]
-        return Answer(body=json.dumps(self._output(shape, result)).encode(), content_type="application/x-amz-json-1.1")
+        return Answer(
+            body=json.dumps(self._drop_none_members(shape, result)).encode(), content_type="application/x-amz-json-1.1"
+        )
 
     def typed(self, operation: str, result: Members) -> Any:  # noqa: ANN401 - any value
-        """The output of an operation with times and bytes as such, not as JSON has them."""
+        """Convert the timestamps and base64 blobs in an operation's JSON output to datetimes and bytes."""
         output = self._document["operations"][operation].get("output")
         if output:
-            return self._typed(output["shape"], result)
+            return self._convert_value(output["shape"], result)
         return {}
 
     @cached_property
@@ -84,9 +88,9 @@ class JsonModel:
             document: dict[str, Any] = json.load(stream)
         return document
 
-    def _violations(self, name: str, value: object, path: str) -> Iterator[str]:
-        """Check a value; yields AWS's message for each error."""
-        shape = self._document["shapes"][name]
+    def _violations(self, shape_name: str, value: object, path: str) -> Iterator[str]:
+        """Yield AWS's message for each constraint that a value violates. `path` locates the value."""
+        shape = self._document["shapes"][shape_name]
         _check_type(shape, value)
         match value:
             case dict() if shape["type"] == "structure":
@@ -110,32 +114,40 @@ class JsonModel:
     def _member_violations(self, shape: Members, value: Members, path: str) -> Iterator[str]:
         """Check the members of a structure; like AWS, ignore unknown ones."""
         for name, member in shape["members"].items():
-            place = f"{path}.{_camel(name)}".removeprefix(".")
+            member_path = f"{path}.{_lower_first_letter(name)}".removeprefix(".")
             if value.get(name) is not None:
-                yield from self._violations(member["shape"], value[name], place)
+                yield from self._violations(member["shape"], value[name], member_path)
             elif name in shape.get("required", ()):
-                yield f"Value null at '{place}' failed to satisfy constraint: Member must not be null"
+                yield f"Value null at '{member_path}' failed to satisfy constraint: Member must not be null"
 
-    def _output(self, name: str, value: Any) -> Any:  # noqa: ANN401 - JSON
-        """A value in the format of its shape."""
-        shape = self._document["shapes"][name]
+    def _drop_none_members(self, shape_name: str, value: Any) -> Any:  # noqa: ANN401 - JSON
+        """Return a value without its None members; raise KeyError for a member that the shape lacks."""
+        shape = self._document["shapes"][shape_name]
         if shape["type"] == "structure":
             members = shape["members"]
-            return {key: self._output(members[key]["shape"], item) for key, item in value.items() if item is not None}
+            return {
+                key: self._drop_none_members(members[key]["shape"], item)
+                for key, item in value.items()
+                if item is not None
+            }
         if shape["type"] == "list":
-            return [self._output(shape["member"]["shape"], item) for item in value]
+            return [self._drop_none_members(shape["member"]["shape"], item) for item in value]
         return value
 
-    def _typed(self, name: str, value: Any) -> Any:  # noqa: ANN401 - any value
-        shape = self._document["shapes"][name]
+    def _convert_value(self, shape_name: str, value: Any) -> Any:  # noqa: ANN401 - any value
+        shape = self._document["shapes"][shape_name]
         match shape["type"]:
             case "structure":
                 members = shape["members"]
-                return {key: self._typed(members[key]["shape"], item) for key, item in value.items() if key in members}
+                return {
+                    key: self._convert_value(members[key]["shape"], item)
+                    for key, item in value.items()
+                    if key in members
+                }
             case "list":
-                return [self._typed(shape["member"]["shape"], item) for item in value]
+                return [self._convert_value(shape["member"]["shape"], item) for item in value]
             case "map":
-                return {key: self._typed(shape["value"]["shape"], item) for key, item in value.items()}
+                return {key: self._convert_value(shape["value"]["shape"], item) for key, item in value.items()}
             case "timestamp":
                 return datetime.fromtimestamp(value, UTC)
             case "blob":
@@ -144,49 +156,49 @@ class JsonModel:
 
 
 def standard_regions() -> frozenset[str]:
-    """The regions of AWS's standard partition, from botocore."""
-    partitions = json.loads((_DATA / "partitions.json").read_text())["partitions"]
+    """Return the regions of AWS's standard partition, from botocore."""
+    partitions = json.loads((_BOTOCORE_DATA / "partitions.json").read_text())["partitions"]
     return frozenset(region for partition in partitions if partition["id"] == "aws" for region in partition["regions"])
 
 
 def _check_type(shape: Members, value: object) -> None:
     """Check the JSON type of a value."""
-    wanted = shape["type"]
-    if not isinstance(value, _TYPES[wanted]) or (isinstance(value, bool) and wanted != "boolean"):
-        raise AwsError("SerializationException", f"{type(value).__name__} can not be converted to {wanted}")
+    expected_type = shape["type"]
+    if not isinstance(value, _PYTHON_TYPES[expected_type]) or (isinstance(value, bool) and expected_type != "boolean"):
+        raise AwsError("SerializationException", f"{type(value).__name__} can not be converted to {expected_type}")
 
 
 def _size_violations(shape: Members, value: Mapping[str, object] | list[object], path: str) -> Iterator[str]:
     """Check the number of items."""
-    shown = f"[{', '.join(map(str, value))}]"
-    yield from _bound_violations(shape, len(value), "length", shown, path)
+    displayed_value = f"[{', '.join(map(str, value))}]"
+    yield from _bound_violations(shape, len(value), "length", displayed_value, path)
 
 
 def _string_violations(shape: Members, value: str, path: str) -> Iterator[str]:
     """Check length, enumeration and pattern of a string."""
-    failed = f"Value '{value}' at '{path}' failed to satisfy constraint: Member must satisfy"
+    message_start = f"Value '{value}' at '{path}' failed to satisfy constraint: Member must satisfy"
     yield from _bound_violations(shape, len(value), "length", value, path)
     if "enum" in shape and value not in shape["enum"]:
-        yield f"{failed} enum value set: [{', '.join(shape['enum'])}]"
-    if "pattern" in shape and not _pattern(shape["pattern"]).fullmatch(value):
-        yield f"{failed} regular expression pattern: {shape['pattern']}"
+        yield f"{message_start} enum value set: [{', '.join(shape['enum'])}]"
+    if "pattern" in shape and not _compile_java_pattern(shape["pattern"]).fullmatch(value):
+        yield f"{message_start} regular expression pattern: {shape['pattern']}"
 
 
-def _bound_violations(shape: Members, measure: int, noun: str, shown: object, path: str) -> Iterator[str]:
-    """Check the limits of a length or value."""
-    failed = f"Value '{shown}' at '{path}' failed to satisfy constraint: Member must have {noun}"
+def _bound_violations(shape: Members, measure: int, noun: str, displayed_value: object, path: str) -> Iterator[str]:
+    """Yield a message if `measure` is outside the shape's limits. `noun` is "length" or "value"."""
+    message_start = f"Value '{displayed_value}' at '{path}' failed to satisfy constraint: Member must have {noun}"
     if measure < shape.get("min", measure):
-        yield f"{failed} greater than or equal to {shape['min']}"
+        yield f"{message_start} greater than or equal to {shape['min']}"
     if measure > shape.get("max", measure):
-        yield f"{failed} less than or equal to {shape['max']}"
+        yield f"{message_start} less than or equal to {shape['max']}"
 
 
 @cache
-def _pattern(java: str) -> re.Pattern[str]:
-    """A pattern of the description; Unicode classes that Python lacks are replaced."""
-    return re.compile(java.replace(r"\p{L}", r"\w").replace(r"\p{N}", r"\w").replace(r"\p{Z}", r"\s"))
+def _compile_java_pattern(java_pattern: str) -> re.Pattern[str]:
+    """Compile a regular expression of the model, replacing the Unicode classes that Python lacks."""
+    return re.compile(java_pattern.replace(r"\p{L}", r"\w").replace(r"\p{N}", r"\w").replace(r"\p{Z}", r"\s"))
 
 
-def _camel(name: str) -> str:
-    """The name of a member as in AWS's messages: `clusterId`."""
+def _lower_first_letter(name: str) -> str:
+    """Return a member's name as AWS's messages spell it: `clusterId` for `ClusterId`."""
     return name[:1].lower() + name[1:]
