@@ -23,14 +23,20 @@ USER_FAULTS = {
 """The user of each fault; ops_cu is the one that lists the keys."""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="class")
 def hsms() -> Iterator[list[str]]:
+    """Give each class a lab: after key faults the counts keep changing, and cannot show that a user has no keys."""
     with own_lab("--hsms 3 --azs 3 --delay 0 --seed-keys 8"):
-        hsmctl("--lab user create spare_cu --role crypto-user", operator=operator())
-        hsmctl("--lab user create alice --role admin", operator=operator())
-        shell("umask 077; openssl genrsa -out alice.pem 2048")
         hsmctl("--lab sync check")
         yield hsmctl("--lab hsm list -o name").out.split()
+
+
+@pytest.fixture(scope="class")
+def _more_users(hsms: list[str]) -> None:
+    hsmctl("--lab user create spare_cu --role crypto-user", operator=operator())
+    hsmctl("--lab user create alice --role admin", operator=operator())
+    shell("umask 077; openssl genrsa -out alice.pem 2048")
+    hsmctl("--lab sync check")
 
 
 @pytest.fixture(autouse=True)
@@ -78,40 +84,45 @@ def assert_green() -> None:
         hsmctl(f"--lab {command}")
 
 
-@pytest.mark.parametrize("fault", KEY_FAULTS)
-def test_a_key_fault(fault: str, hsms: list[str]) -> None:
-    hsmctl(f"lab fault inject {fault} --hsm {hsms[1]} --key {KEY}")
-    (oracle,) = data("--lab sync check --via lab-node", "differences[].cells", (1,))
-    assert len(others()["status"]) == 1
-    found = the_problem()
-    # Two HSMs are only candidates if their gaps began in different minutes, as after the test before this one.
-    named = found["hsms"] or (found["candidates"] if fault == "key-sole" else [])
-    lacking = sorted(hsm for hsm, cell in oracle.items() if cell == "missing")
-    assert named == (lacking or [hsms[1]])  # the reading above has shown which HSM differs
-    steps = {each["action"]: each for each in found["next_steps"]}
-    if "repair" in steps:
-        run(steps["repair"])
-    else:
-        run(steps["hold"])
-        run(steps.get("wait") or steps["check"], (1,))
-        run(steps["evidence"])
-        assert not any(name in Path("case.json").read_text() for name in (KEY, "ops_cu", "app1"))
-        Path("case.json").unlink()
-        hsmctl("lab fault clear --all")
-    hsmctl("--lab sync check")
-    (release,) = data("--lab status", "clusters[0].findings[?cause=='held'].next_steps[]", (1,))
-    run(release)
-    assert_green()
+class TestKeyFaults:
+    @pytest.mark.parametrize("fault", KEY_FAULTS)
+    def test_fault_is_found_and_cleared(self, fault: str, hsms: list[str]) -> None:
+        hsmctl(f"lab fault inject {fault} --hsm {hsms[1]} --key {KEY}")
+        (oracle,) = data("--lab sync check --via lab-node", "differences[].cells", (1,))
+        assert len(others()["status"]) == 1
+        found = the_problem()
+        # Two HSMs are only candidates if their gaps began in different minutes, as after the previous test.
+        named = found["hsms"] or (found["candidates"] if fault == "key-sole" else [])
+        lacking = sorted(hsm for hsm, cell in oracle.items() if cell == "missing")
+        assert named == (lacking or [hsms[1]])  # the reading above has shown which HSM differs
+        steps = {each["action"]: each for each in found["next_steps"]}
+        if "repair" in steps:
+            run(steps["repair"])
+        else:
+            run(steps["hold"])
+            run(steps.get("wait") or steps["check"], (1,))
+            run(steps["evidence"])
+            assert not any(name in Path("case.json").read_text() for name in (KEY, "ops_cu", "app1"))
+            Path("case.json").unlink()
+            hsmctl("lab fault clear --all")
+        hsmctl("--lab sync check")
+        (release,) = data("--lab status", "clusters[0].findings[?cause=='held'].next_steps[]", (1,))
+        run(release)
+        assert_green()
 
 
-@pytest.mark.parametrize(("fault", "repaired"), [*((fault, False) for fault in USER_FAULTS), ("user-password", True)])
-def test_a_user_fault(fault: str, hsms: list[str], *, repaired: bool) -> None:
-    hsmctl(f"lab fault inject {fault} --hsm {hsms[1]} --user {USER_FAULTS[fault]}")
-    found = the_problem()
-    assert found["hsms"] == ([hsms[1]] if fault == "user-missing" else [])
-    if repaired:  # only the operator can know that the stored one is current
-        hsmctl("--lab user change-password ops_cu --sink file:lab/secrets/ops_cu", operator=operator())
-        run(found["next_steps"][-1])
-    else:
-        hsmctl("lab fault clear --all")
-    assert_green()
+@pytest.mark.usefixtures("_more_users")
+class TestUserFaults:
+    @pytest.mark.parametrize(
+        ("fault", "repaired"), [*((fault, False) for fault in USER_FAULTS), ("user-password", True)]
+    )
+    def test_fault_is_found_and_cleared(self, fault: str, hsms: list[str], *, repaired: bool) -> None:
+        hsmctl(f"lab fault inject {fault} --hsm {hsms[1]} --user {USER_FAULTS[fault]}")
+        found = the_problem()
+        assert found["hsms"] == ([hsms[1]] if fault == "user-missing" else [])
+        if repaired:  # only the operator can know that the stored one is current
+            hsmctl("--lab user change-password ops_cu --sink file:lab/secrets/ops_cu", operator=operator())
+            run(found["next_steps"][-1])
+        else:
+            hsmctl("lab fault clear --all")
+        assert_green()
