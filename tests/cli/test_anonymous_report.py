@@ -25,6 +25,7 @@ def test_a_usage_error_stays_whole(anonymizer):
         "/home/ann/cli.cfg",
         "ann@example.com",
         "Zyxcorp",
+        "alice",
         "ops_cu",
         "0x00000000001a2b3c",
         "Backup",

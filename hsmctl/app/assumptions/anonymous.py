@@ -1,23 +1,17 @@
 """Takes names, ids and addresses out of what a cluster has printed, so that a report can leave the company.
 
-A text keeps only options, small numbers, and words that the prose of hsmctl's manual has too.
+A text keeps only options, small numbers, and the words in ordinary_words.txt.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-
-from hsmctl.base.manual_pages import MANUAL
+from pathlib import Path
 
 HIDDEN = "…"
-_USAGE_WORDS = (
-    "usage unexpected unrecognized subcommand argument arguments invalid value found tip similar provided required "
-    "information options possible values range digit cursor position within normal duration panicked unwrap err"
-)
-"""Words of the messages that Rust's libraries for options and line editing print."""
-_CODE = re.compile(r"```.*?```|`[^`\n]*`", re.DOTALL)
-"""The examples of the manual, whose names a real cluster may have too."""
+_ORDINARY_WORDS = Path(__file__).with_name("ordinary_words.txt")
+"""Common English, the terms of the trade, and words that Rust's libraries for options and line editing print."""
 _WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 _TOKEN = re.compile(r"""[^\s"'`()\[\]{},;]+""")
 _HARMLESS = re.compile(r"--?[a-z][a-z-]{0,30}|<[A-Z_-]{1,30}>|\d{1,5}(?:\.\.=?\d{1,5})?|[>*]+|")
@@ -32,8 +26,7 @@ class Anonymizer:
 
     def __init__(self, private_names: Iterable[str]) -> None:
         """`private_names` are hidden even if they are ordinary words: users, labels, hosts and clusters."""
-        prose = " ".join(_CODE.sub(" ", page.read_text()) for page in MANUAL.glob("*.md"))
-        self._words = {word.lower() for word in _WORD.findall(f"{prose} {_USAGE_WORDS}")}
+        self._words = set(_ORDINARY_WORDS.read_text().split())
         self._private_names = {name.lower() for name in private_names if name}
 
     def text(self, text: str) -> str:
