@@ -10,6 +10,16 @@ if TYPE_CHECKING:
 _WEAK_HASHES = {"md5": "MD5", "sha1": "SHA-1"}
 
 
+def is_authority(certificate: x509.Certificate) -> bool:
+    """Return whether the basic constraints of a certificate allow it to sign others."""
+    from cryptography import x509
+
+    try:
+        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    except x509.ExtensionNotFound:
+        return False
+
+
 def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     """Return whether the certificate names this issuer and was signed with its key.
 

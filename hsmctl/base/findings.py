@@ -11,7 +11,10 @@ from hsmctl.base.scale import Level, Scale
 
 
 class FindingLevel(Scale):
-    """How good the result of a check is, worst first."""
+    """The result of one checked item, worst first.
+
+    Unlike a severity, it also says that the item passed or could not be checked.
+    """
 
     BAD = "bad", Mark.BAD, Level.CRITICAL, ExitCode.NO
     UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.PARTIAL
@@ -21,11 +24,14 @@ class FindingLevel(Scale):
     @classmethod
     def worst(cls, levels: Iterable[FindingLevel], default: FindingLevel) -> FindingLevel:
         """The worst of these levels, or the default if there is none."""
-        return min(levels, key=list(cls).index, default=default)
+        return min(levels, key=lambda level: level.rank, default=default)
 
 
 class Severity(Scale):
-    """How bad it is if a rule is broken, worst first."""
+    """How much a rule of `posture` or `key lint` matters, worst first.
+
+    It belongs to the rule, whether or not the rule passes.
+    """
 
     CRITICAL = "critical", Mark.BAD, Level.CRITICAL
     HIGH = "high", Mark.BAD, Level.CRITICAL
@@ -35,7 +41,10 @@ class Severity(Scale):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What was checked, what was found, and the fix."""
+    """One checked item, its result, and the fix if it did not pass.
+
+    A check that has more to say about an item, such as `net explain` or `sync check`, has a class of its own.
+    """
 
     what: str
     level: FindingLevel

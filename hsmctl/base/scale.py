@@ -10,7 +10,10 @@ from hsmctl.base.marks import Mark
 
 
 class Level(IntEnum):
-    """The state and exit code of a check, as Nagios plugins define them."""
+    """The state of a check for monitoring systems, and its exit code, as Nagios plugins define them.
+
+    Every severity and verdict maps to one of these.
+    """
 
     OK = 0
     WARNING = 1
@@ -24,6 +27,8 @@ class Scale(StrEnum):
     mark: Mark
     level: Level
     exit_code: ExitCode
+    rank: int
+    """The position of the member in its scale, from 0. Each scale says whether it begins with the worst."""
 
     def __new__(
         cls, word: str, mark: Mark = Mark.UNREADABLE, level: Level = Level.OK, exit_code: ExitCode = ExitCode.OK
@@ -34,6 +39,7 @@ class Scale(StrEnum):
         member.mark = mark
         member.level = level
         member.exit_code = exit_code
+        member.rank = len(cls.__members__)
         return member
 
 
@@ -50,4 +56,5 @@ class OpenScale(Scale):
         member.mark = Mark.UNREADABLE
         member.level = Level.UNKNOWN
         member.exit_code = ExitCode.PARTIAL
+        member.rank = len(cls)
         return member

@@ -45,7 +45,7 @@ class Case:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Check:
-    """A verdict for a monitoring system or CI."""
+    """The result of a command in the form that Nagios, Prometheus and JUnit outputs are written from."""
 
     level: Level
     says: str

@@ -14,13 +14,13 @@ from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.endpoint import Client, named_client
 from hsmctl.net.rules.finding import NetVerdict, PairResult
-from hsmctl.net.rules.last_path import ClientPath, Reach, Way
+from hsmctl.net.rules.last_path import ClientPath, Way
 from hsmctl.net.rules.locate import planned_hsm
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
 from hsmctl.net.subnet_paths import NOT_ON_THE_WAY
 from hsmctl.state.recall import recall_if_readable
 
-_NO_SOURCE = Way(Reach.UNKNOWN, "it has no source in the context")
+_NO_SOURCE = Way(NetVerdict.UNKNOWN, "it has no source in the context")
 
 
 class ClientPaths(Service):
@@ -58,18 +58,18 @@ class ClientPaths(Service):
     def _explain(self, cluster: Cluster, clients: tuple[Client, ...]) -> tuple[Sequence[PairResult], Way]:
         """The paths, and what an unknown one is: it has no reason if all reads were answered."""
         if not clients:
-            return (), Way(Reach.UNKNOWN)
+            return (), Way(NetVerdict.UNKNOWN)
         families = tuple(dict.fromkeys(family for client in clients for family in _families(client)))
         try:
             collection = self.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
         except HsmctlError as error:  # such as refused credentials; a missing permission is a hole instead
-            return (), Way(Reach.UNKNOWN, str(error), has_failed=True)
+            return (), Way(NetVerdict.UNKNOWN, str(error), has_failed=True)
         pairs = explain(replace(load(collection.document), families=families, asked=None)).pairs
         unanswered = sorted((hole for hole in collection.holes if hole.region), key=lambda hole: hole.denied)
         if not unanswered:
-            return pairs, Way(Reach.UNKNOWN)
+            return pairs, Way(NetVerdict.UNKNOWN)
         hole = unanswered[0]
-        return pairs, Way(Reach.UNKNOWN, f"{hole.action}: {hole.why}", has_failed=not hole.denied)
+        return pairs, Way(NetVerdict.UNKNOWN, f"{hole.action}: {hole.why}", has_failed=not hole.denied)
 
 
 def _families(client: Client) -> tuple[int, ...]:
@@ -86,9 +86,9 @@ def _way(pairs: Sequence[PairResult], unread: Way) -> Way:
     findings = [finding for pair in pairs for finding in pair.findings]
     for finding in findings:
         if finding.blocks:
-            return Way(Reach.BLOCKED, finding.sentence.removesuffix("."))
+            return Way(NetVerdict.BLOCKED, finding.sentence.removesuffix("."))
     if all(pair.verdict is not NetVerdict.UNKNOWN for pair in pairs):
-        return Way(Reach.OPEN)
+        return Way(NetVerdict.REACHABLE)
     doubt = next((finding.sentence for finding in findings if finding.decides), "")
     return replace(unread, why=unread.why or doubt.removesuffix("."))
 
@@ -100,4 +100,4 @@ def _why_blocked(pairs: Sequence[PairResult]) -> str:
 
 
 def _probed_way(probe: PastProbe) -> Way:
-    return Way(Reach.BLOCKED, f"the last connection test to {probe.hsm_id} failed: {probe.why}")
+    return Way(NetVerdict.BLOCKED, f"the last connection test to {probe.hsm_id} failed: {probe.why}")

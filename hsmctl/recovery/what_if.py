@@ -24,6 +24,7 @@ from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.token.rules.replica import inventories_of
 
 _KEY_PART = 0.9
 """The part of the time limit for the keys, so that what was read of them still arrives."""
@@ -89,7 +90,7 @@ class WhatIfs(Service):
         context = connection.context_of(cluster)
         if via is None and context.conveniences.hsms_are_tokens and (may_prompt or is_stored(context.password)):
             readings = tuple(self.use(ReplicaChecks).readings(connection.replicas(cluster), seconds=seconds))
-            inventories = [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
+            inventories = inventories_of(readings)
             if all((inventory.total or 0) <= len(inventory.keys) for inventory in inventories):
                 return readings
         levels = {EvidenceLevel.CONTROL}

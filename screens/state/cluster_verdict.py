@@ -49,7 +49,7 @@ _AREAS = (
 
 
 class Verdict(NamedTuple):
-    """A verdict."""
+    """How a screen shows the state of a cluster or of one of its areas: a mark, a word and a sentence."""
 
     mark: Mark
     word: str

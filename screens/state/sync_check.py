@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Denied, HsmctlError, LoginBlocked, PinRefused, UsageError
-from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.evidence import Outcome
 from hsmctl.sync.rules.request import SyncRequest
 
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ class SyncCheck:
             any(isinstance(error, PinRefused) for error in login_errors)
             or isinstance(self.error, Denied)
             or isinstance(self.not_read, PinRefused)
-            or any(map(_was_refused, readings))
+            or any(reading.was_refused for reading in readings)
         )
 
     @property
@@ -118,7 +118,3 @@ class SyncCheck:
         """Return the answer of a replica."""
         readings = self.report.readings if self.report else ()
         return next((reading for reading in readings if reading.replica.name == name), None)
-
-
-def _was_refused(reading: Reading) -> bool:
-    return isinstance(reading.outcome, Failed) and isinstance(reading.outcome.error, Denied)

@@ -30,7 +30,6 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.integration.checks import IntegrationChecks
 from hsmctl.integration.rules.finding import CheckedIntegration, summary, worst
 
-_ORDER = list(FindingLevel)
 _NONE: tuple[Spans, ...] = (
     (("No server or program is set up yet.", TextRole.STRONG),),
     keycap("e", "Set up NGINX, Apache, HAProxy, Tomcat, Java, PKCS#11 or Oracle"),
@@ -67,7 +66,7 @@ def _product(checked: CheckedIntegration) -> str:
 
 
 def _rank(checked: CheckedIntegration) -> int:
-    return _ORDER.index(worst(checked.findings))
+    return worst(checked.findings).rank
 
 
 COLUMNS: tuple[TableColumn[CheckedIntegration], ...] = (

@@ -187,7 +187,7 @@ class RecoveryScreen(ClusterBaseScreen):
         self._times[part] = connection.clock.now()
         self._reading.discard(part)
         rows = (row for name in _PARTS for row in self._rows_by_part.get(name, ()))
-        self.rows.show(sorted(rows, key=lambda row: list(FindingLevel).index(row.finding.level)))
+        self.rows.show(sorted(rows, key=lambda row: row.finding.level.rank))
         self.verdict.update()
         self.update_header()
 

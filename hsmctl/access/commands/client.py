@@ -70,7 +70,7 @@ class ClientHostRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindingRow:
-    """One result of a check."""
+    """A `ClientFinding`, or a host that could not be read; one row of `client check`."""
 
     host: str
     component: str

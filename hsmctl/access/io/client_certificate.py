@@ -9,7 +9,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from hsmctl.base.certificate_signatures import is_issued_by, weak_hash
+from hsmctl.base.certificate_signatures import is_authority, is_issued_by, weak_hash
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError, reason
 from hsmctl.base.pem import read_certificates
@@ -38,7 +38,7 @@ class ClientCertificates:
                 path, f"a trust anchor can have at most {MAX_ANCHOR_BYTES} bytes", "register the CA certificate alone"
             )
         certificate = _parse(text, path)
-        if not _is_authority(certificate):
+        if not is_authority(certificate):
             raise UsageError(path, "not a CA certificate", "register the CA that issued the client certificates")
         _check_key(certificate, path)
         return text
@@ -119,19 +119,11 @@ def _anchor_of(certificate: str, anchors: Sequence[str]) -> x509.Certificate | N
         for anchor in trusted:
             if is_issued_by(link, anchor):
                 return anchor
-        issuers = [issuer for issuer in intermediates if _is_authority(issuer) and is_issued_by(link, issuer)]
+        issuers = [issuer for issuer in intermediates if is_authority(issuer) and is_issued_by(link, issuer)]
         if not issuers:
             return None
         link = issuers[0]
         intermediates.remove(link)
-
-
-def _is_authority(certificate: x509.Certificate) -> bool:
-    """Return whether the basic constraints mark it as a CA."""
-    try:
-        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except x509.ExtensionNotFound:
-        return False
 
 
 def _check_key(certificate: x509.Certificate, path: str) -> None:

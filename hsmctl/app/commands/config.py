@@ -36,7 +36,7 @@ _NOT_SET = "–"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigProblem:
-    """One setting that would make a later command fail."""
+    """A setting that would make a later command fail, with its line in the file; one row of `config check`."""
 
     key: str
     line: int | None

@@ -58,7 +58,7 @@ _OUTCOMES = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckResult:
-    """One check and its result."""
+    """One checked item of `doctor`; a row of its table and its JSON."""
 
     level: FindingLevel
     what: str

@@ -15,7 +15,7 @@ from pathlib import PurePosixPath
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
-from hsmctl.base.findings import FindingLevel
+from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.token.rules.replica import LIBRARY_FILE
@@ -153,15 +153,11 @@ class ClientState:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClientFinding:
-    """One checked property of a host's client."""
+class ClientFinding(Finding):
+    """A finding of `client check`, with the host and the component of the client that it is about."""
 
     host: str
     component: str
-    what: str
-    level: FindingLevel
-    says: str
-    fix: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -207,48 +203,47 @@ def check_client(state: ClientState, expected: ExpectedClient, now: datetime) ->
     return tuple(findings)
 
 
-def _finding(host: str, component: str, check: _Check) -> ClientFinding:
-    what, level, says, fix = check
-    if level is FindingLevel.OK:
-        fix = ""
-    return ClientFinding(host=host, component=component, what=what, level=level, says=says, fix=fix)
+def _finding(host: str, component: str, check: Finding) -> ClientFinding:
+    fix = "" if check.level is FindingLevel.OK else check.fix
+    return ClientFinding(check.what, check.level, check.says, fix, host=host, component=component)
 
 
 def _check_component(
     state: ClientState, component: Component, expected: ExpectedClient, now: datetime
-) -> Iterator[_Check]:
+) -> Iterator[Finding]:
     """Check the release of a component and its configuration."""
     if component.version:
         level, says = judge_release(component.version, expected.hsm_type, component.name)
-        yield "version", level, says, "update the CloudHSM client on that host"
+        yield Finding("version", level, says, "update the CloudHSM client on that host")
     configure: str = Command("client configure", state.host, cluster=SAME_CLUSTER)
     if not component.own_tool:
         configure = f"no configure tool manages {component.path}; edit it by hand"
     if component.configuration is None:
         fix = component.damage_on(state.host).hint if component.is_damaged else configure
-        yield "configuration", FindingLevel.BAD, component.problem, fix
+        yield Finding("configuration", FindingLevel.BAD, component.problem, fix)
         return
     entry = component.configuration.of(expected.cluster_id)
     if entry is None:
-        yield "cluster", FindingLevel.BAD, f"{expected.cluster_id} is not configured", configure
+        yield Finding("cluster", FindingLevel.BAD, f"{expected.cluster_id} is not configured", configure)
         return
     retry = component.configuration.retry_mode or "standard"
     if entry.tunnel:
         says = f"{entry.tunnel} is the host itself, as with a tunnel, so hsmctl cannot tell which cluster answers"
-        yield TUNNEL, FindingLevel.WARN, says, "only to connect without the tunnel: " + configure
+        yield Finding(TUNNEL, FindingLevel.WARN, says, "only to connect without the tunnel: " + configure)
     else:
-        yield "addresses", *_check_addresses(entry, expected), configure
+        yield Finding("addresses", *_check_addresses(entry, expected), configure)
         yield from _check_ports(entry, configure)
-    yield "CA", *_check_ca(entry, now, expected.trusted), Command("client install-ca", state.host, cluster=SAME_CLUSTER)
+    install_ca = Command("client install-ca", state.host, cluster=SAME_CLUSTER)
+    yield Finding("CA", *_check_ca(entry, now, expected.trusted), install_ca)
     yield _availability_check(component, entry, expected)
-    yield "retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard"
+    yield Finding("retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard")
     yield _check_file_mode(component)
     yield from _check_client_certificate(state, component, entry, configure)
 
 
 def _check_client_certificate(
     state: ClientState, component: Component, entry: ConfiguredCluster, configure: str
-) -> Iterator[_Check]:
+) -> Iterator[Finding]:
     """Check the files for mutual TLS. Only cloudhsm-cli runs as the login; applications have users of their own."""
     paths = (entry.client_certificate, entry.client_key)
     missing_files = [path for path in paths if path in state.missing]
@@ -257,53 +252,51 @@ def _check_client_certificate(
         fix = configure
         if component.own_tool:
             fix = "put the files there, or set other paths: " + certificate_command(state.host)
-        yield CERTIFICATE, FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix
+        yield Finding(CERTIFICATE, FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix)
     elif unreadable_files and component.name == "cli":
         fix = "cloudhsm-cli runs as the login, without sudo: let that user read the file and enter its folder"
-        yield CERTIFICATE, FindingLevel.BAD, f"the login cannot read {', '.join(unreadable_files)}", fix
+        yield Finding(CERTIFICATE, FindingLevel.BAD, f"the login cannot read {', '.join(unreadable_files)}", fix)
 
 
-def _check_ports(entry: ConfiguredCluster, configure: str) -> Iterator[_Check]:
+def _check_ports(entry: ConfiguredCluster, configure: str) -> Iterator[Finding]:
     """Name ports other than the one that the configure tools write. AWS reserves two more, without saying for what."""
     usual_port, *reserved_ports = map(str, PORTS)
     other_ports = [port for port in entry.ports if port != usual_port]
     if other_ports:
         level = FindingLevel.WARN if set(other_ports) <= set(reserved_ports) else FindingLevel.BAD
-        yield "port", level, f"port {', '.join(other_ports)} is configured, but clients use {usual_port}", configure
-
-
-_Check = tuple[str, FindingLevel, str, str]
-"""What was checked, the level, the text, and the fix if it is not OK."""
+        says = f"port {', '.join(other_ports)} is configured, but clients use {usual_port}"
+        yield Finding("port", level, says, configure)
 
 
 def _warn_unless(good: bool) -> FindingLevel:  # noqa: FBT001 - the only argument
     return FindingLevel.OK if good else FindingLevel.WARN
 
 
-def _check_clock(skew: timedelta) -> _Check:
+def _check_clock(skew: timedelta) -> Finding:
     fix = "synchronize the clock: TLS and MFA depend on it"
-    return "clock", _warn_unless(skew <= MOST_SKEW), f"{skew.total_seconds():.0f} s off", fix
+    return Finding("clock", _warn_unless(skew <= MOST_SKEW), f"{skew.total_seconds():.0f} s off", fix)
 
 
-def _availability_check(component: Component, entry: ConfiguredCluster, expected: ExpectedClient) -> _Check:
+def _availability_check(component: Component, entry: ConfiguredCluster, expected: ExpectedClient) -> Finding:
     if expected.is_parked:
-        return AVAILABILITY, FindingLevel.OK, "not judged, because the cluster is parked", ""
+        return Finding(AVAILABILITY, FindingLevel.OK, "not judged, because the cluster is parked")
     if expected.has_single_hsm and not entry.availability_check:
-        return AVAILABILITY, FindingLevel.OK, "disabled, as one HSM requires", ""
+        return Finding(AVAILABILITY, FindingLevel.OK, "disabled, as one HSM requires")
     if expected.has_single_hsm:
         disable = f"run configure-{component.name} --disable-key-availability-check on that host"
         if not component.own_tool:
             disable = f"set disable_key_availability_check in {component.path}"
         fix = f"{disable}, or add an HSM: " + Command("hsm add", cluster=expected.cluster_id)
-        return AVAILABILITY, FindingLevel.BAD, "on, so every key is refused while the cluster has one HSM", fix
+        return Finding(AVAILABILITY, FindingLevel.BAD, "on, so every key is refused while the cluster has one HSM", fix)
     says = "on" if entry.availability_check else "disabled, so a new key may exist on only one HSM"
     fix = "enable it, unless it was disabled on purpose"
-    return AVAILABILITY, _warn_unless(entry.availability_check), says, fix
+    return Finding(AVAILABILITY, _warn_unless(entry.availability_check), says, fix)
 
 
-def _check_file_mode(component: Component) -> _Check:
+def _check_file_mode(component: Component) -> Finding:
     level = FindingLevel.BAD if component.mode & 0o022 else FindingLevel.OK
-    return "mode", level, f"{component.mode:04o}", f"writable by other users: chmod go-w {shell_word(component.path)}"
+    fix = f"writable by other users: chmod go-w {shell_word(component.path)}"
+    return Finding("mode", level, f"{component.mode:04o}", fix)
 
 
 def _check_addresses(entry: ConfiguredCluster, client: ExpectedClient) -> tuple[FindingLevel, str]:

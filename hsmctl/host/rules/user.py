@@ -91,7 +91,7 @@ class HsmUser:
 
 
 class Trouble(StrEnum):
-    """The possible problems of a user; scripts read these words."""
+    """The ways in which an HSM user can be locked or differ between HSMs; scripts read these words."""
 
     ROLE = "other role on some HSM"
     COVERAGE = "missing on some HSM"

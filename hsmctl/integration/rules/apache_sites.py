@@ -12,6 +12,7 @@ from hsmctl.integration.rules.listeners import (
     ANY6,
     EVERY_PORT,
     MAX_DEPTH,
+    Directive,
     Listener,
     ReadFiles,
     endpoint,
@@ -23,17 +24,6 @@ _PROXY = "remoteipproxyprotocol"
 _CONTENT = ("documentroot", "proxypass")
 
 
-@dataclass(frozen=True, slots=True)
-class _Directive:
-    file: str
-    line: int
-    name: str
-    """In lower case; that of a section begins with <."""
-    values: Sequence[str]
-    body: list[_Directive] = field(default_factory=list)
-    conditional: bool = False
-
-
 @dataclass(slots=True)
 class ApacheConfiguration:
     """Follows the files as Apache does: with their conditions, variables and macros."""
@@ -42,7 +32,7 @@ class ApacheConfiguration:
     read: ReadFiles
     variables: dict[str, str]
     _modules: set[str] = field(default_factory=lambda: set(_BUILT_IN))
-    _macros: dict[str, _Directive] = field(default_factory=dict)
+    _macros: dict[str, Directive] = field(default_factory=dict)
 
     def listeners(self, main: str) -> tuple[list[Listener], list[Listener]]:
         """The virtual hosts, and the lines `Listen`, which are sites if the main server has content.
@@ -50,7 +40,7 @@ class ApacheConfiguration:
         Raises:
             Conflict: the configuration cannot be followed.
         """
-        top = list(self._active([_Directive(main, 1, "include", [main])], {}, 0))
+        top = list(self._active([Directive(main, 1, "include", [main])], {}, 0))
         inherited = [each for each in top if each.name in ("servername", "sslengine", _PROXY)]
         sites = [site for each in top if each.name == "<virtualhost" for site in _sites(each, inherited)]
         serves = any(each.name in _CONTENT for each in top)
@@ -58,7 +48,7 @@ class ApacheConfiguration:
         listens = (each for each in top if each.name == "listen" and each.values)
         return sites, [replace(_listener(each, each.values[0]), site=serves or tls, tls=tls) for each in listens]
 
-    def _active(self, body: Sequence[_Directive], given: Mapping[str, str], depth: int) -> Iterator[_Directive]:
+    def _active(self, body: Sequence[Directive], given: Mapping[str, str], depth: int) -> Iterator[Directive]:
         """The directives that count; `given` has the arguments of a macro."""
         for written in body:
             each = replace(written, values=[self._filled(value, given) for value in written.values])
@@ -81,7 +71,7 @@ class ApacheConfiguration:
                 self._note(each)
                 yield each
 
-    def _note(self, each: _Directive) -> None:
+    def _note(self, each: Directive) -> None:
         first, *rest = each.values
         if each.name == "loadmodule":
             self._modules.add(_module(first))
@@ -92,7 +82,7 @@ class ApacheConfiguration:
         elif each.name == "<macro":
             self._macros[first.lower()] = each
 
-    def _holds(self, section: _Directive) -> bool | None:
+    def _holds(self, section: Directive) -> bool | None:
         """None if only the running server knows: it can get definitions on its command line."""
         name = section.values[0].removeprefix("!")
         wanted = not section.values[0].startswith("!")
@@ -100,14 +90,14 @@ class ApacheConfiguration:
             return (_module(name) in self._modules) is wanted
         return wanted if section.name == "<ifdefine" and name in self.variables else None
 
-    def _used(self, use: _Directive, depth: int) -> Iterator[_Directive]:
+    def _used(self, use: Directive, depth: int) -> Iterator[Directive]:
         macro = self._macros.get(use.values[0].lower())
         if macro is None:
             raise unreadable(use.file, f"line {use.line} uses a macro that is not defined")
         given = dict(zip(macro.values[1:], use.values[1:], strict=False))
         return (replace(each, file=use.file, line=use.line) for each in self._active(macro.body, given, depth))
 
-    def _files(self, include: _Directive) -> Iterator[tuple[str, str]]:
+    def _files(self, include: Directive) -> Iterator[tuple[str, str]]:
         pattern = posixpath.normpath(posixpath.join(self.root, include.values[0]))
         files = self.read(pattern)
         if "${" in pattern or not (files or include.name == "includeoptional"):
@@ -120,7 +110,7 @@ class ApacheConfiguration:
         return re.sub(r"\$\{(\w+)\}", lambda found: self.variables.get(found[1], found[0]), value)
 
 
-def _sites(host: _Directive, inherited: Sequence[_Directive]) -> Iterator[Listener]:
+def _sites(host: Directive, inherited: Sequence[Directive]) -> Iterator[Listener]:
     body = [*inherited, *host.body]
     named = [each.values[0] for each in body if each.name == "servername"][-1:]
     names = [re.sub(r"^\w+://|:[0-9]+$", "", name) for name in named]
@@ -132,17 +122,17 @@ def _sites(host: _Directive, inherited: Sequence[_Directive]) -> Iterator[Listen
         yield replace(site, site=True, names=tuple(map(str.lower, names)), tls=_tls(body), rejects=rejects)
 
 
-def _listener(each: _Directive, where: str) -> Listener:
+def _listener(each: Directive, where: str) -> Listener:
     address, ports = endpoint(where, EVERY_PORT)
     address = ANY if address == ANY6 else address
     return Listener(file=each.file, line=each.line, address=address, ports=ports, conditional=each.conditional)
 
 
-def _tls(body: Sequence[_Directive]) -> bool:
+def _tls(body: Sequence[Directive]) -> bool:
     return _is_on("sslengine", body)
 
 
-def _is_on(name: str, body: Sequence[_Directive]) -> bool:
+def _is_on(name: str, body: Sequence[Directive]) -> bool:
     return [each.values[0].lower() for each in body if each.name == name][-1:] == ["on"]
 
 
@@ -151,8 +141,8 @@ def _module(name: str) -> str:
     return re.sub(r"^(mod|mpm)_|(_module|\.c)$", "", name)
 
 
-def _parsed(file: str, text: str) -> list[_Directive]:
-    sections: list[list[_Directive]] = [[]]
+def _parsed(file: str, text: str) -> list[Directive]:
+    sections: list[list[Directive]] = [[]]
     number = 1
     for written in re.split(r"(?<!\\)(?<!\\\r)\n", text):
         line = re.sub(r"\\\r?\n", "", written).strip()
@@ -162,7 +152,7 @@ def _parsed(file: str, text: str) -> list[_Directive]:
             sections.pop()
         elif line and not line.startswith("#"):
             words = re.findall(r""""[^"]*"|'[^']*'|\S+""", line.removesuffix(">") if line[0] == "<" else line)
-            sections[-1].append(_Directive(file, number, words[0].lower(), [word.strip("\"'") for word in words[1:]]))
+            sections[-1].append(Directive(file, number, words[0].lower(), [word.strip("\"'") for word in words[1:]]))
             sections += [sections[-1][-1].body] if line[0] == "<" else []
         number += written.count("\n") + 1
     if sections[1:]:

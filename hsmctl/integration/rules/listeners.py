@@ -5,8 +5,8 @@ from __future__ import annotations
 import ipaddress
 import posixpath
 import re
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import printable
@@ -21,6 +21,20 @@ _SETENV = re.compile(r"""^[ \t]*(?:pre)?setenv[ \t]+(\w+)[ \t]+["']?([^\s"']+)""
 _ELEMENT = re.compile(r"""<(Server|Connector)\b((?:"[^"]*"|'[^']*'|[^>"'])*)>""")
 ReadFiles = Callable[[str], Mapping[str, str]]
 """The text of each file that a path with wildcards matches, in the order in which servers read them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Directive:
+    """One directive in the configuration of NGINX or Apache. That of a block or section has others in its `body`."""
+
+    file: str
+    line: int
+    name: str
+    """For Apache it is in lower case, and that of a section begins with <."""
+    values: Sequence[str]
+    body: list[Directive] = field(default_factory=list)
+    conditional: bool = False
+    """Whether only the running server knows if it applies."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

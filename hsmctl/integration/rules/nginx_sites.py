@@ -5,39 +5,39 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
 
-from hsmctl.integration.rules.listeners import ANY, ANY6, MAX_DEPTH, Listener, ReadFiles, endpoint, ports_of, unreadable
+from hsmctl.integration.rules.listeners import (
+    ANY,
+    ANY6,
+    MAX_DEPTH,
+    Directive,
+    Listener,
+    ReadFiles,
+    endpoint,
+    ports_of,
+    unreadable,
+)
 
 _WORD = re.compile(r"""\s+|#[^\n]*|[{};]|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|(?:\\.|\$\{|[^\s;{])+""", re.DOTALL)
 _PROTOCOLS = ("http", "stream", "mail")
 
 
-@dataclass(frozen=True, slots=True)
-class _Directive:
-    file: str
-    line: int
-    name: str
-    values: Sequence[str]
-    body: list[_Directive] = field(default_factory=list)
-
-
 def nginx_listeners(main: str, read: ReadFiles) -> Iterator[Listener]:
     """The listeners in the order of reading; raises Conflict if the configuration cannot be followed."""
     home = posixpath.dirname(main)
-    for block in _included([_Directive(main, 1, "include", [main])], home, read):
+    for block in _included([Directive(main, 1, "include", [main])], home, read):
         for server in _included(block.body, home, read) if block.name in _PROTOCOLS else ():
             if server.name == "server":
                 yield from _server(server, list(_included(server.body, home, read)), read, site=block.name == "http")
 
 
-def _server(server: _Directive, body: Sequence[_Directive], read: ReadFiles, *, site: bool) -> Iterator[Listener]:
+def _server(server: Directive, body: Sequence[Directive], read: ReadFiles, *, site: bool) -> Iterator[Listener]:
     names = [name for each in body if each.name == "server_name" for name in each.values]
     if "$hostname" in names:
         names += "".join(read("/proc/sys/kernel/hostname").values()).split()
     said = [" ".join((each.name, *each.values)) for each in body]
     listens = [each for each in body if each.name == "listen" and each.values]
-    for listen in listens or [_Directive(server.file, server.line, "listen", ["80"])]:
+    for listen in listens or [Directive(server.file, server.line, "listen", ["80"])]:
         where, *flags = listen.values
         if where.startswith("unix:") or {"udp", "quic"} & set(flags):
             continue
@@ -66,7 +66,7 @@ def _spelled_out(name: str) -> tuple[str, ...]:
     return (name.lower(),)
 
 
-def _included(body: Sequence[_Directive], home: str, read: ReadFiles, depth: int = 0) -> Iterator[_Directive]:
+def _included(body: Sequence[Directive], home: str, read: ReadFiles, depth: int = 0) -> Iterator[Directive]:
     """The directives of a block, with those of the files that it includes."""
     for each in body:
         if each.name != "include" or not each.values:
@@ -82,13 +82,13 @@ def _included(body: Sequence[_Directive], home: str, read: ReadFiles, depth: int
             yield from _included(_parsed(file, text), home, read, depth + 1)
 
 
-def _parsed(file: str, text: str) -> list[_Directive]:
-    blocks: list[list[_Directive]] = [[]]
+def _parsed(file: str, text: str) -> list[Directive]:
+    blocks: list[list[Directive]] = [[]]
     words: list[str] = []
     line = first = 1
     for word in _WORD.findall(text):
         if word in (";", "{"):
-            blocks[-1].append(_Directive(file, first, "".join(words[:1]), words[1:]))
+            blocks[-1].append(Directive(file, first, "".join(words[:1]), words[1:]))
             blocks += [blocks[-1][-1].body] if word == "{" else []
             words = []
         elif word == "}":

@@ -13,7 +13,6 @@ from fnmatch import fnmatchcase
 from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.findings import Severity
 from hsmctl.base.text_format import some
 from hsmctl.base.waiver import Waiver
 from hsmctl.key.rules.attribute_checks import RULE_CHECKS, RuleCheck, label_check
@@ -200,7 +199,7 @@ def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Viol
 
 def _most_severe_first(violation: Violation) -> tuple[int, str, Identity]:
     rule = violation.rule
-    return list(Severity).index(rule.severity), rule.rule_id, violation.key.identity
+    return rule.severity.rank, rule.rule_id, violation.key.identity
 
 
 def _unjudged_keys(outcomes: Sequence[_Outcome]) -> Iterator[Unjudged]:

@@ -173,9 +173,7 @@ def _from_aws(session: Session, question: options.NetOptions) -> tuple[options.L
 
 
 def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:
-    sources = sorted(
-        map(_source_row, exposed.opened), key=lambda row: list(ExposureVerdict).index(ExposureVerdict(row.verdict))
-    )
+    sources = sorted(map(_source_row, exposed.opened), key=lambda row: ExposureVerdict(row.verdict).rank)
     open_count = sum(row.verdict == ExposureVerdict.EXPOSED for row in sources)
     unknown_count = len(sources) - open_count + len(exposed.gaps)
     if open_count:

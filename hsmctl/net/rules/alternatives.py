@@ -10,8 +10,7 @@ from hsmctl.net.rules.finding import NetFinding, NetPath, NetSeverity, NetVerdic
 
 def either(results: Sequence[PairResult], if_some_block: NetSeverity) -> PairResult:
     """The worst way, with the findings of all; what blocks only some ways gets the severity `if_some_block`."""
-    order = list(NetVerdict)
-    worst = max(results, key=lambda result: order.index(result.verdict))
+    worst = max(results, key=lambda result: result.verdict.rank)
     findings = tuple(dict.fromkeys(finding for result in (worst, *results) for finding in result.findings))
     if all(result.verdict is NetVerdict.BLOCKED for result in results):
         return replace(worst, findings=findings)

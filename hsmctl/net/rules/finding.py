@@ -21,7 +21,10 @@ from hsmctl.net.rules.cidr import Cidr, collapse
 
 
 class NetSeverity(StrEnum):
-    """How serious a finding is, worst first."""
+    """What one finding means for the connection, worst first.
+
+    The worst of BLOCK, UNKNOWN and DEGRADED decides the `NetVerdict` of the path; WARN and INFO leave it reachable.
+    """
 
     BLOCK = "block"
     UNKNOWN = "unknown"
@@ -203,7 +206,7 @@ class FixStep(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetFinding:
-    """One finding, with its evidence and the command that fixes it."""
+    """One result of analysing a network path, with the AWS resources that show it and the command that fixes it."""
 
     code: FindingCode
     severity: NetSeverity
@@ -410,8 +413,7 @@ def aws_command(*words: str) -> AwsCommand:
 
 def merge_parts(name: str, parts: Mapping[Cidr, PairResult]) -> PairResult:
     """Merge the results for a range: verdict and paths of its worst part, and every finding with its parts."""
-    order = list(NetVerdict)
-    worst = max(parts.values(), key=lambda pair: order.index(pair.verdict))
+    worst = max(parts.values(), key=lambda pair: pair.verdict.rank)
     findings: dict[tuple[object, ...], NetFinding] = {}
     parts_by_finding: dict[tuple[object, ...], list[Cidr]] = {}
     for cidr, pair in parts.items():

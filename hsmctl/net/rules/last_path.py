@@ -2,32 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from enum import IntEnum
 
 from hsmctl.base.command import Command, waive
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import some
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.net.rules.finding import NetVerdict
 
 _WAIVER = "--allow-unreachable"
-
-
-class Reach(IntEnum):
-    """Whether a client can connect to an HSM, worst first."""
-
-    BLOCKED = 0
-    UNKNOWN = 1
-    OPEN = 2
 
 
 @dataclass(frozen=True, slots=True)
 class Way:
     """The way from one client to one HSM."""
 
-    reach: Reach
+    verdict: NetVerdict
+    """A degraded path counts as reachable."""
     why: str = ""
     has_failed: bool = False
     """Whether it is unknown because a read has failed that can succeed next time."""
@@ -66,11 +59,12 @@ def no_client_cut_off(
     for path in paths:
         ways_after = [way for hsm_id, way in path.ways.items() if hsm_id in remaining]
         ways_after += (_way_to_zone(path, zone) for zone in new_zones)
-        after = max(ways_after, key=lambda way: way.reach, default=Way(Reach.BLOCKED, "no other HSM is ACTIVE"))
-        before = max((way.reach for hsm_id, way in path.ways.items() if hsm_id in leaving), default=Reach.BLOCKED)
-        if after.reach < before or (after.has_failed and before > Reach.BLOCKED):
+        after = _best(ways_after)
+        before = _best(way for hsm_id, way in path.ways.items() if hsm_id in leaving)
+        gets_worse = after.verdict.rank > before.verdict.rank
+        if gets_worse or (after.has_failed and before.verdict is not NetVerdict.BLOCKED):
             cut_off[path.client] = after
-        elif after.reach is Reach.UNKNOWN:
+        elif after.verdict is NetVerdict.UNKNOWN:
             unchecked[path.client] = after
     if not cut_off and not unchecked:
         return replace(base, holds=True, why=f"checked for {some([path.client for path in paths])}")
@@ -78,24 +72,28 @@ def no_client_cut_off(
         first_way = next(iter(unchecked.values()))
         why = f"not checked for {some(list(unchecked))} ({first_way.why})"
         return replace(base, holds=True, unknown=True, why=why)
-    client, way = min(cut_off.items(), key=lambda client_and_way: client_and_way[1].reach)
-    names = some([name for name, other_way in cut_off.items() if other_way.reach is way.reach])
+    client, way = max(cut_off.items(), key=lambda client_and_way: client_and_way[1].verdict.rank)
+    names = some([name for name, other_way in cut_off.items() if other_way.verdict is way.verdict])
     explain = Command("net explain", cluster=cluster_id, options={"--client": client})
     probe = Command("net probe", cluster=cluster_id, options={"--client": client})
     return replace(
         base,
         what=f"{names} will still reach an HSM",
         problem=f"{names} would reach no HSM, so applications there would stop",
-        unknown=way.reach is Reach.UNKNOWN,
+        unknown=way.verdict is NetVerdict.UNKNOWN,
         why=way.why,
         fix="open the path to another HSM first (" + explain + ", " + probe + "), or " + waive(_WAIVER),
     )
 
 
+def _best(ways: Iterable[Way]) -> Way:
+    return min(ways, key=lambda way: way.verdict.rank, default=Way(NetVerdict.BLOCKED, "no other HSM is ACTIVE"))
+
+
 def _way_to_zone(path: ClientPath, zone: str) -> Way:
     """The way to a new HSM counts as open unless it is blocked, because it is checked again once the HSM exists."""
     if zone in path.blocked_zones:
-        return Way(Reach.BLOCKED, path.blocked_zones[zone])
+        return Way(NetVerdict.BLOCKED, path.blocked_zones[zone])
     if path.unchecked:
-        return Way(Reach.UNKNOWN, path.unchecked)
-    return Way(Reach.OPEN)
+        return Way(NetVerdict.UNKNOWN, path.unchecked)
+    return Way(NetVerdict.REACHABLE)

@@ -73,8 +73,7 @@ class SiteLinks:
         for link in self.links:
             if link.kind is HopKind.DIRECT_CONNECT and link.verdict is NetVerdict.REACHABLE:
                 return link
-        order = list(NetVerdict)
-        return min(self.links, key=lambda link: order.index(link.verdict), default=None)
+        return min(self.links, key=lambda link: link.verdict.rank, default=None)
 
     @property
     def usable(self) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from hsmctl.net.rules.endpoint import Subnet
-from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, NetVerdict, verdict_of
+from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, verdict_of
 from hsmctl.net.rules.middleboxes import NatGateway, source_rewritten, unknown_regional_source
 from hsmctl.net.rules.missing_data import not_read, of_other_account
 from hsmctl.net.rules.on_premises import SiteGateway, site_gateways
@@ -76,9 +76,8 @@ def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) ->
     gateways = site_gateways(snapshot, flow.destination.vpc_id)
     if not gateways:
         return _no_way_in(snapshot, flow, reply)
-    order = list(NetVerdict)
     paths = [_through_gateway(snapshot, flow, gateway) for gateway in gateways]
-    return min(paths, key=lambda path: order.index(verdict_of(path.findings)))
+    return min(paths, key=lambda path: verdict_of(path.findings).rank)
 
 
 def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:

@@ -17,7 +17,10 @@ _TITLES = {"proof": "restore test", "failed drill": "failed test", "last drill":
 
 @dataclass(frozen=True, slots=True)
 class RecoveryFinding:
-    """One statement."""
+    """One checked item of a recovery report, a what-if or a capacity check.
+
+    It is also a row of their JSON, which calls the item `topic` and lists the HSMs or keys concerned.
+    """
 
     topic: str
     level: FindingLevel

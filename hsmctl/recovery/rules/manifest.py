@@ -163,7 +163,7 @@ def differences(
         pairs, wanted, restored = _pair_entries(wanted, restored, same)
         found += filter(None, (_compare_pair(*pair) for pair in pairs))
     found += [_difference(each, Mismatch.MISSING, "missing in the backup") for each in wanted]
-    return tuple(sorted(found, key=lambda each: (list(Mismatch).index(each.mismatch), each.name))), len(restored)
+    return tuple(sorted(found, key=lambda each: (each.mismatch.rank, each.name))), len(restored)
 
 
 def _pair_entries(

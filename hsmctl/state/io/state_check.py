@@ -39,7 +39,7 @@ _LEAST_FREE = 1 << 20
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateProblem:
-    """One problem of the state folder."""
+    """Something that is wrong with the files of the state folder, and the function that repairs it, if any."""
 
     says: str
     next_step: str

@@ -94,7 +94,7 @@ def _compared_keys(check: PastCheck) -> Iterator[Finding]:
     for trouble in check.troubles if check.replicas else ():
         cells_by_key[trouble.identity][trouble.replica] = trouble.cell
     for identity, cells in cells_by_key.items():
-        worst = min(cells.values(), key=list(Cell).index)
+        worst = min(cells.values(), key=lambda cell: cell.rank)
         wrong_on = tuple(name for name, cell in cells.items() if cell is worst)
         cause = _COPYING if worst is Cell.HEALING else worst
         yield Finding(

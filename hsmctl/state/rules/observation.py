@@ -111,7 +111,10 @@ class SeenKey:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """One thing that was wrong. Each half of a key pair has its own."""
+    """One thing that an observation found wrong, as it is stored. Each half of a key pair has its own.
+
+    It has only what is needed to recognize it in later observations. A sync check keeps the rest in `details`.
+    """
 
     subject: Subject
     problem_id: str

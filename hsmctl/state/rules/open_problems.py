@@ -25,7 +25,7 @@ _KEPT = timedelta(days=30)
 
 
 class Standing(StrEnum):
-    """What is known about an open problem now."""
+    """How much is still known about an open problem: whether it was seen recently, and what has changed since."""
 
     CURRENT = "current"
     OLD = "old"
@@ -39,7 +39,10 @@ class Standing(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OpenProblem:
-    """A finding that nothing has closed, with the observations that bear on it."""
+    """A stored finding that no later observation has closed, with the observations that say something about it.
+
+    The guards read these directly; `status` converts them to `Problem`.
+    """
 
     finding: Finding
     """As it was last found."""

@@ -43,7 +43,7 @@ class PastReplica:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PastProblem:
-    """One key that was wrong on one replica."""
+    """One key that differed on one replica in an earlier check."""
 
     identity: Identity
     replica: str

@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 
 
 class StatusSeverity(Scale):
-    """How bad a problem is, worst first."""
+    """How bad a problem of `status` is, worst first.
+
+    The words of every other scale are converted to it with `of`, so that all problems can be sorted in one list.
+    """
 
     CRITICAL = "critical", Mark.BAD, Level.CRITICAL, ExitCode.NO
     UNKNOWN = "unknown", Mark.UNREADABLE, Level.UNKNOWN, ExitCode.PARTIAL
@@ -37,19 +40,11 @@ class StatusSeverity(Scale):
             return cls.PENDING
         return cls[word.level.name]
 
-    @property
-    def rank(self) -> int:
-        """Return the position by which severities are sorted; 0 is the worst."""
-        return _SEVERITIES.index(self)
-
     def graded_mark(self, grade: Grade | None) -> Mark:
         """Return the sign of this severity; that of OK shows how strong the evidence is."""
         if self is StatusSeverity.OK and grade is not None:
             return grade.mark
         return self.mark
-
-
-_SEVERITIES = tuple(StatusSeverity)
 
 
 class StatusTopic(StrEnum):
@@ -162,7 +157,10 @@ class Measurement:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Problem:
-    """Describes one thing that is wrong or unknown. With the severity OK it says what was checked and passed."""
+    """One line of `status`: something that is wrong or unknown, or with the severity OK something that passed.
+
+    The findings of all other checks are converted to this class, so that commands, metrics and screens agree.
+    """
 
     # What it is
     topic: StatusTopic

@@ -8,7 +8,7 @@ from hsmctl.base.scale import Level, OpenScale
 
 
 class SyncVerdict(OpenScale):
-    """The verdict of a check, worst first. Scripts read these words; only a comparison can find `in sync`."""
+    """The result of a whole sync check, worst first. Only a comparison of replicas can find `in sync`."""
 
     NOT_IN_SYNC = "not in sync", Mark.BAD, Level.CRITICAL, ExitCode.NO
     ATTRIBUTES_DIFFER = "attributes differ", Mark.ATTRIBUTES, Level.WARNING, ExitCode.NO

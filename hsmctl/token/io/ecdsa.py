@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_ds
 from cryptography.hazmat.primitives.hashes import SHA256, SHA384, SHA512
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.base.certificate_signatures import is_authority
 from hsmctl.token.rules.proof import Certified
 
 _CURVES: dict[str, ec.EllipticCurve] = {
@@ -46,7 +47,7 @@ class SignatureVerifier:
         """Return the key in a certificate. An unreadable certificate is treated as one that may be a CA's."""
         try:
             read = x509.load_der_x509_certificate(certificate)
-            return Certified(point=_point(read), authority=_is_authority(read))
+            return Certified(point=_point(read), authority=is_authority(read))
         except (
             ValueError,
             x509.InvalidVersion,
@@ -74,11 +75,3 @@ def _point(certificate: x509.Certificate) -> bytes | None:
     if not isinstance(public, ec.EllipticCurvePublicKey):
         return None
     return public.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
-
-
-def _is_authority(certificate: x509.Certificate) -> bool:
-    """Return whether the basic constraints mark a CA."""
-    try:
-        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except x509.ExtensionNotFound:
-        return False

@@ -17,7 +17,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.token.rules.algorithms import fitting_hash
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, Proof, ProofKind, is_kms_label, text
 from hsmctl.token.rules.key_pairs import group_pairs, may_be_pair
-from hsmctl.token.rules.replica import Inventory, Reading, Replica
+from hsmctl.token.rules.replica import Inventory, Reading, Replica, inventories_of
 
 NONCE_BYTES = 32
 USED = (ProofKind.DIGEST, ProofKind.SIGNATURE)
@@ -113,7 +113,7 @@ def verify_signatures(
     the key is unproven, with the reason.
     """
     readings = tuple(readings)
-    inventories = [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
+    inventories = inventories_of(readings)
     settling = _SignatureVerification(nonce, fits, _public_halves(inventories, certify))
     verified = list(spread(lambda inventory: tuple(map(settling.verify, inventory.keys)), inventories))
     settled = iter(

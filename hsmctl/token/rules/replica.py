@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from hsmctl.base.evidence import Outcome
+from hsmctl.base.errors import Denied
+from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.text_format import counted
 from hsmctl.token.rules.key import Key, ObjectClass
 
@@ -131,3 +132,13 @@ class Reading:
 
     replica: Replica
     outcome: Outcome[Inventory]
+
+    @property
+    def was_refused(self) -> bool:
+        """Return whether the replica answered and refused access."""
+        return isinstance(self.outcome, Failed) and isinstance(self.outcome.error, Denied)
+
+
+def inventories_of(readings: Iterable[Reading]) -> list[Inventory]:
+    """Return the inventories of the replicas that could be read."""
+    return [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]

@@ -80,7 +80,11 @@ class EvidenceKind(StrEnum):
 
 
 class EvidenceSeverity(Scale):
-    """How serious a finding is, worst first."""
+    """What one finding of a sync check means, worst first. The worst one decides the `SyncVerdict`.
+
+    DRIFT: the HSMs differ. ATTRIBUTES: only attributes of a key differ. UNSEEN: something could not be read. NOTE: it
+    is worth knowing, and the check still passes.
+    """
 
     DRIFT = "drift", Mark.BAD, Level.CRITICAL, ExitCode.NO
     ATTRIBUTES = "attributes", Mark.ATTRIBUTES, Level.WARNING, ExitCode.NO
@@ -164,7 +168,7 @@ class NextStep:
 
 @dataclass(frozen=True, slots=True)
 class CoverageFinding:
-    """One cause: something is wrong, or could not be seen."""
+    """One thing that a sync check found wrong or could not see, with its evidence and the steps of its repair."""
 
     kind: EvidenceKind
     name: str

@@ -10,10 +10,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from hsmctl.base.evidence import Ok
 from hsmctl.sync.rules.replicas.user_keys import additions
 from hsmctl.token.rules.key import Identity, Key, Material
-from hsmctl.token.rules.replica import Inventory, Reading
+from hsmctl.token.rules.replica import Inventory, Reading, inventories_of
 
 Materials = frozenset[Material]
 """The fingerprints of one key on all replicas."""
@@ -59,7 +58,7 @@ class BaselineChanges:
 
 def baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
     """Make a baseline of these readings."""
-    inventories = _inventories(readings)
+    inventories = inventories_of(readings)
     own_users = {inventory.users[0] for inventory in inventories}
     own_keys: list[Key] = []
     further_keys: dict[str, list[Key]] = {}
@@ -78,7 +77,7 @@ def baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
 
 def since(earlier: Baseline, readings: Sequence[Reading], unlisted_users: Collection[str] = ()) -> BaselineChanges:
     """Compare the readings with a baseline; they lack the keys of the `unlisted_users`."""
-    inventories = _inventories(readings)
+    inventories = inventories_of(readings)
     all_keys = _values(key for inventory in inventories for key in inventory.keys)
     covered: set[Identity] = set()
     gone: set[Identity] = set()
@@ -112,10 +111,6 @@ def since(earlier: Baseline, readings: Sequence[Reading], unlisted_users: Collec
         unread_users=tuple(unread_users),
         uncovered_users=tuple(user for user, keys in further_now.items() if keys and user not in keys_by_user),
     )
-
-
-def _inventories(readings: Sequence[Reading]) -> list[Inventory]:
-    return [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
 
 
 def _keys_of(user: str, inventory: Inventory) -> Sequence[Key]:

@@ -5,7 +5,7 @@ Fingerprints and proofs are checked independently: a key is different if either 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import NamedTuple
@@ -16,7 +16,6 @@ from hsmctl.sync.rules.replicas.key_values import usual_attributes, usual_forms,
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass, ProofKind
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 
-_RANK: Mapping[Cell, int] = {cell: rank for rank, cell in enumerate(Cell)}
 ERRORS = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES)
 """The states that are errors."""
 UNSETTLED = (Cell.CHANGING, Cell.HEALING)
@@ -54,7 +53,7 @@ class ComparedKey:
     @property
     def agrees(self) -> bool:
         """Return whether every readable replica holds the same key with the same attributes."""
-        return _judged_rank(self.worst) > _RANK[Cell.HEALING]
+        return _judged_rank(self.worst) > Cell.HEALING.rank
 
     @property
     def proved(self) -> bool:
@@ -109,7 +108,7 @@ def _row(
     worst = _worst(cells)
     kept_holdings: tuple[Holding, ...] = ()
     reasons: tuple[str, ...] = ()
-    if _RANK[worst] <= _RANK[Cell.HEALING]:
+    if worst.rank <= Cell.HEALING.rank:
         kept_holdings = tuple(holding or () for holding in holdings)
     elif worst is not Cell.PROVED:
         reasons = _reasons(distinct_holdings)
@@ -144,7 +143,7 @@ _CELLS: dict[tuple[Cell, ...], tuple[Cell, ...]] = {}
 def order(row: ComparedKey) -> str:
     """Return the sort key: worst first, then label, class and id. One string sorts faster than a tuple."""
     object_class, key_id, label = row.identity
-    return " ".join((chr(_RANK[row.worst]), label.hex(), object_class, key_id.hex()))
+    return " ".join((chr(row.worst.rank), label.hex(), object_class, key_id.hex()))
 
 
 def _judge(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[Cell], tuple[str, ...]]:
@@ -168,7 +167,7 @@ def _judge(holdings: Sequence[Holding], ignored: frozenset[str]) -> tuple[list[C
 
 def _equal_cell(holding: Holding, *, material: bool, proof: bool) -> Cell:
     """Return how well an equal holding is known: as well as its least known key."""
-    return min((_key_cell(key, material=material, proof=proof) for key in holding), key=_RANK.__getitem__)
+    return min((_key_cell(key, material=material, proof=proof) for key in holding), key=lambda cell: cell.rank)
 
 
 def _key_cell(key: Key, *, material: bool, proof: bool) -> Cell:
@@ -199,8 +198,8 @@ def _worst(cells: tuple[Cell, ...]) -> Cell:
 def _judged_rank(cell: Cell) -> int:
     """Return the rank of a cell in a row; an unreadable replica comes last, so that it never decides."""
     if cell is Cell.UNREADABLE:
-        return len(_RANK)
-    return _RANK[cell]
+        return len(Cell)
+    return cell.rank
 
 
 def with_renamed(rows: Sequence[ComparedKey]) -> list[ComparedKey]:

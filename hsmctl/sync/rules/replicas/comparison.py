@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from itertools import filterfalse, pairwise
 from operator import attrgetter
 
-from hsmctl.base.errors import Denied, ExitCode
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import counted
@@ -39,7 +39,7 @@ from hsmctl.sync.rules.replicas.key_values import Holding
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import Identity, Key
-from hsmctl.token.rules.replica import Inventory, Reading, Replica
+from hsmctl.token.rules.replica import Inventory, Reading, Replica, inventories_of
 
 
 def split_equal(inventories: Sequence[Inventory]) -> tuple[list[Key], set[Identity]]:
@@ -140,7 +140,11 @@ class Report:
     @property
     def exit_code(self) -> ExitCode:
         """Return the verdict as an exit code; DENIED if every replica refused the login."""
-        if self.verdict is SyncVerdict.UNKNOWN and self.readings and all(map(_was_refused, self.readings)):
+        if (
+            self.verdict is SyncVerdict.UNKNOWN
+            and self.readings
+            and all(reading.was_refused for reading in self.readings)
+        ):
             return ExitCode.DENIED
         return self.verdict.exit_code
 
@@ -268,7 +272,7 @@ def _keys(count: int) -> str:
 def compare(readings: Sequence[Reading]) -> Report:
     """Compare the readings of several replicas. The time grows with keys × replicas."""
     ignored = _uncopied_attributes(readings)
-    equal, others = split_equal(_inventories(readings))
+    equal, others = split_equal(inventories_of(readings))
     readable = tuple(isinstance(reading.outcome, Ok) for reading in readings)
     rows = [equal_row(key, readable) for key in equal]
     rows += [row(identity, holdings, ignored) for identity, holdings in holdings_of(others, readings).items()]
@@ -278,7 +282,7 @@ def compare(readings: Sequence[Reading]) -> Report:
 def judged(readings: Sequence[Reading], rows: Sequence[ComparedKey]) -> Report:
     """Make a report of compared keys, given in any order."""
     proved = sum(row.proved for row in rows)
-    sessions = [_sessions(inventory) for inventory in _inventories(readings)]
+    sessions = [_sessions(inventory) for inventory in inventories_of(readings)]
     scope = _scope(readings, sessions)
     all_proved = 0 < proved == len(rows) and scope.full
     return Report(
@@ -318,7 +322,7 @@ def _uncopied_attributes(readings: Sequence[Reading]) -> frozenset[str]:
 
 def _scope(readings: Sequence[Reading], sessions: Sequence[int]) -> VisibleScope:
     """Return the scope of all readable replicas together, which have these numbers of session keys."""
-    inventories = _inventories(readings)
+    inventories = inventories_of(readings)
     visible_counts = [len(inventory.keys) - count for inventory, count in zip(inventories, sessions, strict=True)]
     totals = [inventory.total for inventory in inventories]
     hidden_counts = {
@@ -341,11 +345,6 @@ def _sessions(inventory: Inventory) -> int:
     return sum(1 for key in inventory.keys if key.session)
 
 
-def _inventories(readings: Sequence[Reading]) -> list[Inventory]:
-    """Return the inventories of the readable replicas."""
-    return [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
-
-
 def _verdict(
     rows: Sequence[ComparedKey], readings: Sequence[Reading], scope: VisibleScope, *, all_proved: bool
 ) -> SyncVerdict:
@@ -363,8 +362,3 @@ def _verdict(
     if all_proved and len(readings) > 1:
         return SyncVerdict.IN_SYNC
     return SyncVerdict.NO_DIFFERENCE_SEEN
-
-
-def _was_refused(reading: Reading) -> bool:
-    """Return whether the replica answered and refused access."""
-    return isinstance(reading.outcome, Failed) and isinstance(reading.outcome.error, Denied)

@@ -14,7 +14,7 @@ from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report, compare
 from hsmctl.token.rules.key import Identity, Key, MaterialKind, ProofKind
-from hsmctl.token.rules.replica import Reading, Replica
+from hsmctl.token.rules.replica import Reading, Replica, inventories_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +72,7 @@ def grade(row: ComparedKey) -> Grade:
 
 def _merged(name: str, readings: Sequence[Reading]) -> Reading:
     """One reading for a whole side, with each key as the first replica that holds it lists it."""
-    inventories = [reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)]
+    inventories = inventories_of(readings)
     cluster_id = readings[0].replica.cluster_id if readings else ""
     side = Replica(name=name, cluster_id=cluster_id)
     if not inventories:

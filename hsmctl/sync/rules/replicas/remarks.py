@@ -25,7 +25,7 @@ class RemarkKind(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Remark:
-    """One remark."""
+    """Something that a comparison of replicas noticed. Unlike a finding, it never changes the verdict."""
 
     kind: RemarkKind
     says: str
