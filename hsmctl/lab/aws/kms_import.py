@@ -1,4 +1,9 @@
-"""Import of key material (KMS API reference: GetParametersForImport, ImportKeyMaterial)."""
+"""The import of key material into the lab's emulated KMS.
+
+`kms.py` finds the key that a request names and calls a function of `OPERATIONS` with the KMS state, the key's stored
+record and the request's members. The behaviour follows the KMS API reference (GetParametersForImport,
+ImportKeyMaterial, DeleteImportedKeyMaterial).
+"""
 
 from __future__ import annotations
 
@@ -19,9 +24,9 @@ from hsmctl.lab.aws.kms_use import blob, oaep, private_key, public_der
 from hsmctl.lab.aws.protocol import AwsError, not_implemented
 
 _EXPIRES = "KEY_MATERIAL_EXPIRES"
-_WRAPPINGS = {"RSA": ("RSA_AES",), "ECC": ("RSA_AES", "RSAES_OAEP")}
-"""How the names of the allowed wrapping algorithms begin, by type of key pair; secret keys need RSAES_OAEP."""
-_CURVES = {
+_WRAPPING_PREFIXES = {"RSA": ("RSA_AES",), "ECC": ("RSA_AES", "RSAES_OAEP")}
+"""The name prefixes of the wrapping algorithms allowed for each type of key pair. Secret keys need RSAES_OAEP."""
+_KEY_SPECS_BY_CURVE = {
     "secp256r1": "ECC_NIST_P256",
     "secp384r1": "ECC_NIST_P384",
     "secp521r1": "ECC_NIST_P521",
@@ -29,33 +34,39 @@ _CURVES = {
 }
 
 
-def _parameters(state: KmsState, key: Entry, asked: Members) -> Members:
+def _get_parameters_for_import(state: KmsState, key: Entry, request: Members) -> Members:
+    """Issue an import token that is valid for a day, with the public key that must wrap the material."""
     _check_importable(state, key)
-    algorithm = asked["WrappingAlgorithm"]
-    bits = asked["WrappingKeySpec"].removeprefix("RSA_")
-    if not algorithm.startswith(_WRAPPINGS.get(key["KeySpec"][:3], "RSAES_OAEP")) or not bits.isdecimal():
+    algorithm = request["WrappingAlgorithm"]
+    bits = request["WrappingKeySpec"].removeprefix("RSA_")
+    if not algorithm.startswith(_WRAPPING_PREFIXES.get(key["KeySpec"][:3], "RSAES_OAEP")) or not bits.isdecimal():
         raise AwsError("UnsupportedOperationException", f"{algorithm} is not valid for {key['KeySpec']}.")
-    private = _wrapping_key(int(bits))
-    der = private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+    wrapping_key = _wrapping_key(int(bits))
+    der = wrapping_key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
     token = blob(secrets.token_bytes(48))
-    end = state.lab.clock() + DAY
-    key.setdefault("tokens", {})[token] = {"key": der.hex(), "algorithm": algorithm, "end": end}
-    return {"KeyId": key["Arn"], "ImportToken": token, "PublicKey": blob(public_der(private)), "ParametersValidTo": end}
+    valid_until = state.lab.clock() + DAY
+    key.setdefault("tokens", {})[token] = {"key": der.hex(), "algorithm": algorithm, "end": valid_until}
+    return {
+        "KeyId": key["Arn"],
+        "ImportToken": token,
+        "PublicKey": blob(public_der(wrapping_key)),
+        "ParametersValidTo": valid_until,
+    }
 
 
 @cache
 def _wrapping_key(bits: int) -> rsa.RSAPrivateKey:
-    """One key of each size serves all imports, because generating it can take seconds."""
+    """Return the RSA key of this size that all imports share, because generating one can take seconds."""
     return rsa.generate_private_key(65537, bits)
 
 
-def _import(state: KmsState, key: Entry, asked: Members) -> Members:
+def _import_key_material(state: KmsState, key: Entry, request: Members) -> Members:
     _check_importable(state, key)
-    if asked.get("ImportType") == "NEW_KEY_MATERIAL" and "digest" in key:
+    if request.get("ImportType") == "NEW_KEY_MATERIAL" and "digest" in key:
         raise not_implemented("Rotation of imported key material")
-    expiry = _expiry(asked, state.lab.clock())
-    material = _unwrapped(_token(state, key, asked), b64decode(asked["EncryptedKeyMaterial"]))
-    digest = _digest(key["KeySpec"], material)
+    expiry = _parse_expiry(request, state.lab.clock())
+    material = _unwrap_material(_find_import_token(state, key, request), b64decode(request["EncryptedKeyMaterial"]))
+    digest = _fingerprint_material(key["KeySpec"], material)
     if key.setdefault("digest", digest) != digest:
         raise AwsError("IncorrectKeyMaterialException", "It is not the key material that was imported before.")
     key.update(expiry, material=material.hex(), disabled=False)
@@ -74,18 +85,19 @@ def _check_importable(state: KmsState, key: Entry) -> None:
     check_key_state(state, key, "PendingImport", "Enabled", "Disabled")
 
 
-def _expiry(asked: Members, now: float) -> Members:
-    model = asked.get("ExpirationModel", _EXPIRES)
-    end = asked.get("ValidTo")
-    if (model == _EXPIRES) != (end is not None):
+def _parse_expiry(request: Members, now: float) -> Members:
+    """Validate and return the `ExpirationModel` and `ValidTo` of an import request."""
+    model = request.get("ExpirationModel", _EXPIRES)
+    valid_to = request.get("ValidTo")
+    if (model == _EXPIRES) != (valid_to is not None):
         raise AwsError("ValidationException", f"ValidTo must be given with {_EXPIRES}, and only then.")
-    if end is not None and not now < end <= now + 365 * DAY:
+    if valid_to is not None and not now < valid_to <= now + 365 * DAY:
         raise AwsError("ValidationException", "ValidTo must be within the next 365 days.")
-    return {"ExpirationModel": model, "ValidTo": end}
+    return {"ExpirationModel": model, "ValidTo": valid_to}
 
 
-def _token(state: KmsState, key: Entry, asked: Members) -> Members:
-    token: Members | None = key.get("tokens", {}).get(asked["ImportToken"])
+def _find_import_token(state: KmsState, key: Entry, request: Members) -> Members:
+    token: Members | None = key.get("tokens", {}).get(request["ImportToken"])
     if token is None:
         raise AwsError("InvalidImportTokenException", "The import token is not one of this key.")
     if token["end"] < state.lab.clock():
@@ -93,42 +105,51 @@ def _token(state: KmsState, key: Entry, asked: Members) -> Members:
     return token
 
 
-def _unwrapped(token: Members, data: bytes) -> bytes:
-    """The material. With RSA_AES, the data is an AES key under RSA-OAEP, then the material under that key."""
-    private = private_key(bytes.fromhex(token["key"]))
+def _unwrap_material(token: Members, data: bytes) -> bytes:
+    """Decrypt key material with the wrapping key of its import token.
+
+    With RSA_AES, the data is an AES key encrypted with RSA-OAEP, followed by the material wrapped with that AES key.
+    """
+    wrapping_key = private_key(bytes.fromhex(token["key"]))
     padding = oaep(token["algorithm"])
-    size = private.key_size // 8
+    rsa_block_size = wrapping_key.key_size // 8
     try:
         if token["algorithm"].startswith("RSA_AES"):
-            return _without_fill(aes_key_unwrap_with_padding(private.decrypt(data[:size], padding), data[size:]))
-        return bytes(private.decrypt(data, padding))
+            return _strip_zero_padding(
+                aes_key_unwrap_with_padding(wrapping_key.decrypt(data[:rsa_block_size], padding), data[rsa_block_size:])
+            )
+        return bytes(wrapping_key.decrypt(data, padding))
     except (ValueError, InvalidUnwrap) as error:
         raise AwsError("InvalidCiphertextException", "The key material cannot be decrypted.") from error
 
 
-def _without_fill(der: bytes) -> bytes:
-    """PKCS#8 without the zeros that SoftHSM, and so the lab's HSM, adds. Whether AWS accepts them is UNCONFIRMED."""
-    first = int.from_bytes(der[1:2])
-    header = 2 + max(0, first - 0x80)
-    end = header + (int.from_bytes(der[2:header]) or first)
-    return der[:end] + der[end:].rstrip(b"\0")
+def _strip_zero_padding(der: bytes) -> bytes:
+    """Remove the zero bytes that SoftHSM, and so the lab's HSM, appends to a wrapped PKCS#8 key.
+
+    Whether AWS accepts such bytes is UNCONFIRMED.
+    """
+    length_byte = int.from_bytes(der[1:2])
+    header_length = 2 + max(0, length_byte - 0x80)
+    der_end = header_length + (int.from_bytes(der[2:header_length]) or length_byte)
+    return der[:der_end] + der[der_end:].rstrip(b"\0")
 
 
-def _digest(spec: str, material: bytes) -> str:
-    """A digest that identifies the material; raises AwsError if it does not fit the key spec."""
+def _fingerprint_material(spec: str, material: bytes) -> str:
+    """Return a digest that identifies the material; raise AwsError if the material does not fit the key spec."""
     if spec == SYMMETRIC:
         fits = len(material) == 32
     elif spec.startswith("HMAC_"):
         fits = int(spec.removeprefix("HMAC_")) <= 8 * len(material) <= 1024
     else:
-        found, material = _spec_and_public_key(material)
-        fits = found == spec
+        actual_spec, material = _spec_and_public_key(material)
+        fits = actual_spec == spec
     if not fits:
         raise AwsError("IncorrectKeyMaterialException", f"The key material is not valid for {spec}.")
     return hashlib.sha256(material).hexdigest()
 
 
 def _spec_and_public_key(material: bytes) -> tuple[str | None, bytes]:
+    """Return the key spec and public key of a PKCS#8 private key; the spec is None if KMS has none."""
     try:
         private = private_key(material)
     except (ValueError, TypeError):
@@ -137,11 +158,11 @@ def _spec_and_public_key(material: bytes) -> tuple[str | None, bytes]:
         return f"RSA_{private.key_size}", public_der(private)
     if not hasattr(private, "curve"):
         raise not_implemented("Import of this type of key")
-    return _CURVES.get(private.curve.name), public_der(private)
+    return _KEY_SPECS_BY_CURVE.get(private.curve.name), public_der(private)
 
 
 OPERATIONS: Mapping[str, KeyOperation] = {
-    "GetParametersForImport": _parameters,
-    "ImportKeyMaterial": _import,
+    "GetParametersForImport": _get_parameters_for_import,
+    "ImportKeyMaterial": _import_key_material,
     "DeleteImportedKeyMaterial": _delete_material,
 }

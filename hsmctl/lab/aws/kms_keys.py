@@ -1,4 +1,9 @@
-"""The life of keys in key stores and of keys with imported material (KMS developer guide: key-state)."""
+"""The life cycle of keys in the lab's emulated KMS: create, describe, enable, disable, alias and delete.
+
+It covers keys in CloudHSM key stores and keys with imported material (KMS developer guide, key-state). `kms.py` calls a
+function of `OPERATIONS` with the KMS state, the key's record and the request's members. In a record, capitalized names
+are those of the KMS API, and lower-case ones are internal.
+"""
 
 from __future__ import annotations
 
@@ -18,41 +23,48 @@ from hsmctl.lab.aws.protocol import AwsError
 
 SYMMETRIC = "SYMMETRIC_DEFAULT"
 _DEFAULTS = {"Description": "", "KeySpec": SYMMETRIC, "KeyUsage": "ENCRYPT_DECRYPT", "MultiRegion": False}
-_NOT_DELETED = ("Enabled", "Disabled", "Unavailable", "PendingImport")
+_STATES_BEFORE_DELETION = ("Enabled", "Disabled", "Unavailable", "PendingImport")
 
 
-def create_key(state: KmsState, asked: Members) -> Members:
-    """Create a key in a key store, or one that waits for its material."""
-    if "Policy" in asked and not asked.get("BypassPolicyLockoutSafetyCheck") and _locks_out(asked["Policy"]):
+def create_key(state: KmsState, request: Members) -> Members:
+    """Answer CreateKey for a key in a key store, or for one whose material will be imported."""
+    if (
+        "Policy" in request
+        and not request.get("BypassPolicyLockoutSafetyCheck")
+        and _policy_locks_out(request["Policy"])
+    ):
         message = "The new key policy will not allow you to update the key policy in the future."
         raise AwsError("MalformedPolicyDocumentException", message)
     key_id = str(uuid.uuid4())
-    key = {name: asked.get(name, default) for name, default in _DEFAULTS.items()}
+    key = {name: request.get(name, default) for name, default in _DEFAULTS.items()}
     key.update(KeyId=key_id, Arn=state.arn(f"key/{key_id}"), AWSAccountId=state.lab.account_id, KeyManager="CUSTOMER")
-    key.update(Origin=asked["Origin"], CreationDate=state.lab.clock(), aliases=[], tags=asked.get("Tags", []))
-    if asked["Origin"] == "AWS_CLOUDHSM":
-        _generate(state, state.store(asked), key)
+    key.update(Origin=request["Origin"], CreationDate=state.lab.clock(), aliases=[], tags=request.get("Tags", []))
+    if request["Origin"] == "AWS_CLOUDHSM":
+        _generate_in_cluster(state, state.store(request), key)
     state.keys.append(key)
-    return _describe(state, key, asked)
+    return _describe_key(state, key, request)
 
 
 def end_waiting_periods(state: KmsState) -> None:
-    """Delete the keys and the imported material whose time has come."""
+    """Delete expired key material, and the keys whose scheduled deletion is due.
+
+    The injected fault `kms-time-up` makes both due at once.
+    """
     now = float("inf") if state.lab.has_fault("kms-time-up") else state.lab.clock()
     for key in tuple(state.keys):
         if key.get("ValidTo") and key["ValidTo"] <= now:
             forget_material(key)
         if key.get("DeletionDate") and key["DeletionDate"] <= now:
-            _delete(state, key)
+            _delete_key(state, key)
 
 
 def forget_material(key: Entry) -> None:
-    """Delete imported material; its digest stays, because only the same material can be imported again."""
+    """Delete a key's imported material. Its digest stays, because only the same material may be reimported."""
     key.update(material=None, ValidTo=None, ExpirationModel=None)
 
 
 def key_state(state: KmsState, key: Entry) -> str:
-    """The KeyState. It is Unavailable only if the key store was disconnected on purpose, not if it has failed."""
+    """Return a key's `KeyState`. A key is Unavailable only if its key store was disconnected, not if it failed."""
     if key.get("DeletionDate"):
         return "PendingDeletion"
     if key["Origin"] == "EXTERNAL" and not key.get("material"):
@@ -64,28 +76,33 @@ def key_state(state: KmsState, key: Entry) -> str:
 
 def check_key_state(state: KmsState, key: Entry, *allowed: str) -> None:
     """Refuse a request unless the key has one of these states."""
-    if (found := key_state(state, key)) not in allowed:
-        code = "DisabledException" if (found, *allowed) == ("Disabled", "Enabled") else "KMSInvalidStateException"
-        raise AwsError(code, f"{key['Arn']} is {found}.")
+    if (current_state := key_state(state, key)) not in allowed:
+        code = (
+            "DisabledException" if (current_state, *allowed) == ("Disabled", "Enabled") else "KMSInvalidStateException"
+        )
+        raise AwsError(code, f"{key['Arn']} is {current_state}.")
 
 
-def _locks_out(policy: str) -> bool:
-    """Whether a key policy allows PutKeyPolicy to nobody."""
+def _policy_locks_out(policy: str) -> bool:
+    """Return whether a key policy is malformed or allows nobody to call PutKeyPolicy."""
 
-    def listed(value: object) -> list[Any]:
+    def as_list(value: object) -> list[Any]:
         if isinstance(value, list):
             return value
         return [value]
 
     try:
-        allowing = [each for each in listed(json.loads(policy)["Statement"]) if each["Effect"] == "Allow"]
-        actions = [action.lower() for each in allowing for action in listed(each.get("Action", "*"))]
+        allow_statements = [
+            statement for statement in as_list(json.loads(policy)["Statement"]) if statement["Effect"] == "Allow"
+        ]
+        actions = [action.lower() for statement in allow_statements for action in as_list(statement.get("Action", "*"))]
     except (ValueError, LookupError, TypeError, AttributeError):
         return True
     return not any(fnmatch("kms:putkeypolicy", action) for action in actions)
 
 
-def _generate(state: KmsState, store: Entry, key: Entry) -> None:
+def _generate_in_cluster(state: KmsState, store: Entry, key: Entry) -> None:
+    """Generate the key's material on the HSMs of the key store, and note its key-reference in the record."""
     if (key["KeySpec"], key["KeyUsage"], key["MultiRegion"]) != (SYMMETRIC, "ENCRYPT_DECRYPT", False):
         raise AwsError("UnsupportedOperationException", "A key store has only symmetric encryption keys of one region.")
     check_connection(store, "CONNECTED")
@@ -94,32 +111,36 @@ def _generate(state: KmsState, store: Entry, key: Entry) -> None:
     key["reference"] = in_cluster(state, store, lambda session: session.generate(key["Arn"], key["backing_id"]))
 
 
-def _delete(state: KmsState, key: Entry) -> None:
-    """Delete a key. KMS only tries to delete its material from the cluster."""
+def _delete_key(state: KmsState, key: Entry) -> None:
+    """Delete a key. As in AWS, deleting its material from the cluster is best effort."""
     state.keys.remove(key)
     if key["Origin"] == "AWS_CLOUDHSM":
         with suppress(AwsError):
             in_cluster(state, state.store(key), lambda session: session.delete(key["reference"]))
 
 
-def _describe(state: KmsState, key: Entry, _: Members) -> Members:
-    found = key_state(state, key)
+def _describe_key(state: KmsState, key: Entry, _: Members) -> Members:
+    current_state = key_state(state, key)
     cluster_id = state.store(key)["CloudHsmClusterId"] if key["Origin"] == "AWS_CLOUDHSM" else None
-    more = {"KeyState": found, "Enabled": found == "Enabled", "CloudHsmClusterId": cluster_id}
-    return {"KeyMetadata": api_members(key) | more}
+    derived_members = {
+        "KeyState": current_state,
+        "Enabled": current_state == "Enabled",
+        "CloudHsmClusterId": cluster_id,
+    }
+    return {"KeyMetadata": api_members(key) | derived_members}
 
 
-def _switch(state: KmsState, key: Entry, _: Members, *, disabled: bool) -> Members:
+def _set_disabled(state: KmsState, key: Entry, _: Members, *, disabled: bool) -> Members:
     check_key_state(state, key, "Enabled", "Disabled", "Unavailable")
     key["disabled"] = disabled
     return {}
 
 
-def _schedule_deletion(state: KmsState, key: Entry, asked: Members) -> Members:
-    days = asked.get("PendingWindowInDays", 30)
+def _schedule_deletion(state: KmsState, key: Entry, request: Members) -> Members:
+    days = request.get("PendingWindowInDays", 30)
     if not 7 <= days <= 30:
         raise AwsError("ValidationException", "PendingWindowInDays must be between 7 and 30.")
-    check_key_state(state, key, *_NOT_DELETED)
+    check_key_state(state, key, *_STATES_BEFORE_DELETION)
     date = key["DeletionDate"] = state.lab.clock() + days * DAY
     return {"KeyId": key["Arn"], "DeletionDate": date, "KeyState": "PendingDeletion", "PendingWindowInDays": days}
 
@@ -130,32 +151,32 @@ def _cancel_deletion(state: KmsState, key: Entry, _: Members) -> Members:
     return {"KeyId": key["Arn"]}
 
 
-def _create_alias(state: KmsState, key: Entry, asked: Members) -> Members:
-    check_key_state(state, key, *_NOT_DELETED)
-    if state.key(asked["AliasName"]):
-        raise AwsError("AlreadyExistsException", f"An alias with the name {asked['AliasName']} already exists.")
-    key["aliases"].append(asked["AliasName"])
+def _create_alias(state: KmsState, key: Entry, request: Members) -> Members:
+    check_key_state(state, key, *_STATES_BEFORE_DELETION)
+    if state.key(request["AliasName"]):
+        raise AwsError("AlreadyExistsException", f"An alias with the name {request['AliasName']} already exists.")
+    key["aliases"].append(request["AliasName"])
     return {}
 
 
-def _delete_alias(_: KmsState, key: Entry, asked: Members) -> Members:
-    key["aliases"] = [alias for alias in key["aliases"] if alias != asked["AliasName"]]
+def _delete_alias(_: KmsState, key: Entry, request: Members) -> Members:
+    key["aliases"] = [alias for alias in key["aliases"] if alias != request["AliasName"]]
     return {}
 
 
-def _last_usage(_: KmsState, key: Entry, __: Members) -> Members:
+def _get_last_usage(_: KmsState, key: Entry, __: Members) -> Members:
     dates = dict.fromkeys(("TrackingStartDate", "KeyCreationDate"), key["CreationDate"])
     return {"KeyId": key["KeyId"], "KeyLastUsage": key.get("last_use", {}), **dates}
 
 
 OPERATIONS: Mapping[str, KeyOperation] = {
-    "DescribeKey": _describe,
-    "EnableKey": partial(_switch, disabled=False),
-    "DisableKey": partial(_switch, disabled=True),
+    "DescribeKey": _describe_key,
+    "EnableKey": partial(_set_disabled, disabled=False),
+    "DisableKey": partial(_set_disabled, disabled=True),
     "ScheduleKeyDeletion": _schedule_deletion,
     "CancelKeyDeletion": _cancel_deletion,
     "CreateAlias": _create_alias,
     "DeleteAlias": _delete_alias,
     "ListResourceTags": lambda _, key, __: {"Tags": key["tags"], "Truncated": False},
-    "GetKeyLastUsage": _last_usage,
+    "GetKeyLastUsage": _get_last_usage,
 }

@@ -1,4 +1,8 @@
-"""The session of the emulated KMS in a cluster: it connects to the HSMs and logs in like any other client."""
+"""The connection from the lab's emulated KMS to the HSMs behind a CloudHSM key store.
+
+KMS connects and logs in as the crypto user `kmsuser` like any other client, so injected faults affect it too.
+`kms_stores.py` keeps one `ClusterSession` for each connected key store.
+"""
 
 from __future__ import annotations
 
@@ -19,15 +23,15 @@ from hsmctl.lab.folder import write_private
 from hsmctl.lab.hsm.object_file import CKO_SECRET_KEY
 
 _PORT = 2223
-_USES = {"secret-key": {"encrypt": "true", "decrypt": "true", "wrap": "false", "unwrap": "false"}}
+_KEY_USAGE_ATTRIBUTES = {"secret-key": {"encrypt": "true", "decrypt": "true", "wrap": "false", "unwrap": "false"}}
 
 
 class ConnectionFailed(Exception):
-    """KMS cannot work in the cluster; the text is the ConnectionErrorCode."""
+    """KMS cannot use the cluster. The exception's text is KMS's `ConnectionErrorCode`."""
 
 
 class ClusterSession:
-    """KMS, logged in to a cluster as kmsuser."""
+    """A login as `kmsuser` on the HSMs of one cluster. A failed request raises ConnectionFailed."""
 
     def __init__(self, anchor_file: Path, cluster: ClusterRecord, anchor: str, password: str) -> None:
         """Log in to every HSM that answers; the trust anchor is written to `anchor_file` for TLS."""
@@ -40,7 +44,7 @@ class ClusterSession:
             key=None,
             availability_check=False,
         )
-        with _refused_as("NETWORK_ERRORS"):
+        with _report_refusal_as("NETWORK_ERRORS"):
             self._hsms = ClusterConnections(entry, HsmConnection, CONNECT_SECONDS)
         try:
             self._log_in(password)
@@ -49,31 +53,33 @@ class ClusterSession:
             raise
 
     def change_password(self, password: str) -> bool:
-        """Set a new password; False if it was kept because an HSM would have missed the change."""
+        """Change the password of `kmsuser`. Keep it and return False unless every HSM is connected."""
         if len(self._hsms.hsms) < len(self._hsms.cluster.addresses):
             return False
-        with _refused_as("INTERNAL_ERROR"):
+        with _report_refusal_as("INTERNAL_ERROR"):
             self._hsms.change("user password", {"username": KMS_USER, "role": Role.CRYPTO_USER, "password": password})
         return True
 
     def generate(self, label: str, key_id: str) -> str:
         """Create an AES key that is not extractable; returns its key-reference."""
-        names = description(label, {"id": key_id, "extractable": "false"})
-        with _refused_as("INTERNAL_ERROR"):
-            made = ask_one(self._hsms, "key generate", kind="aes", size="256", attributes=_USES, **names)
-        return str(made["references"]["secret-key"])
+        label_and_id = description(label, {"id": key_id, "extractable": "false"})
+        with _report_refusal_as("INTERNAL_ERROR"):
+            answer = ask_one(
+                self._hsms, "key generate", kind="aes", size="256", attributes=_KEY_USAGE_ATTRIBUTES, **label_and_id
+            )
+        return str(answer["references"]["secret-key"])
 
     def derive(self, label: str, key_id: str, salt: bytes) -> bytes:
-        """Encrypt 32 bytes with a key."""
+        """Derive a key for one message by encrypting the 32-byte salt with a key in the cluster."""
         key = {"class": CKO_SECRET_KEY, "id": key_id, "label": label.encode().hex()}
         mechanism = {"name": "AES_CBC", "iv": bytes(16).hex()}
-        with _refused_as("INTERNAL_ERROR"):
+        with _report_refusal_as("INTERNAL_ERROR"):
             answer = ask_one(self._hsms, "use", how="encrypt", key=key, mechanism=mechanism, data=salt.hex())
         return bytes.fromhex(answer["data"])
 
     def delete(self, reference: str) -> None:
         """Delete a key."""
-        with _refused_as("INTERNAL_ERROR"):
+        with _report_refusal_as("INTERNAL_ERROR"):
             self._hsms.change("key delete", {"reference": reference}, settled="missing")
 
     def close(self) -> None:
@@ -83,20 +89,21 @@ class ClusterSession:
         self._hsms.close()
 
     def _log_in(self, password: str) -> None:
-        with _refused_as("INVALID_CREDENTIALS"):
+        """Log in, unless `kmsuser` is missing, locked or already logged in on some HSM."""
+        with _report_refusal_as("INVALID_CREDENTIALS"):
             users = [user for answer in self._hsms.ask_all("users") for user in answer["users"]]
-            own = [user for user in users if (user["username"], user["role"]) == (KMS_USER, Role.CRYPTO_USER)]
-            if len(own) < len(self._hsms.hsms):
+            kms_users = [user for user in users if (user["username"], user["role"]) == (KMS_USER, Role.CRYPTO_USER)]
+            if len(kms_users) < len(self._hsms.hsms):
                 raise ConnectionFailed("USER_NOT_FOUND")
-            if any(user["locked"] for user in own):
+            if any(user["locked"] for user in kms_users):
                 raise ConnectionFailed("USER_LOCKED_OUT")
-            if any(user["logged_in"] for user in own):
+            if any(user["logged_in"] for user in kms_users):
                 raise ConnectionFailed("USER_LOGGED_IN")
             self._hsms.ask_all("login", user=KMS_USER, password=password, token={})
 
 
 @contextmanager
-def _refused_as(code: str) -> Iterator[None]:
+def _report_refusal_as(code: str) -> Iterator[None]:
     """Turn an HSM's refusal into this ConnectionErrorCode, and the loss of all HSMs into NETWORK_ERRORS."""
     try:
         yield

@@ -1,4 +1,10 @@
-"""Operations on key stores (KMS developer guide: create-keystore, connect-keystore, fix-keystore, update-keystore)."""
+"""The operations on CloudHSM key stores in the lab's emulated KMS.
+
+`kms.py` calls a function of `OPERATIONS` with the KMS state and the request's members. Connecting a key store really
+logs in to the lab's HSMs as `kmsuser`. In a key store's record, capitalized names are those of the KMS API, and
+lower-case ones are internal. The behaviour follows the KMS developer guide (create-keystore, connect-keystore,
+fix-keystore, update-keystore).
+"""
 
 from __future__ import annotations
 
@@ -17,12 +23,12 @@ if TYPE_CHECKING:
     from hsmctl.lab.aws.kms_session import ClusterSession
 
 T = TypeVar("T")
-_MOST_STORES = 10
+_MAX_STORES = 10
 _SETTINGS = ("CustomKeyStoreName", "CloudHsmClusterId", "TrustAnchorCertificate")
 
 
 def finish_connecting(state: KmsState) -> None:
-    """Connect the key stores that have been CONNECTING long enough; KMS then changes the password of its user."""
+    """Connect the key stores that have been CONNECTING long enough, and rotate the password of `kmsuser`."""
     for store in state.stores:
         if store["ConnectionState"] == "CONNECTING" and state.lab.clock() >= store["since"] + state.lab.delay:
             password = secrets.token_hex(16)
@@ -30,15 +36,16 @@ def finish_connecting(state: KmsState) -> None:
                 if _log_in(state, store).change_password(password):
                     store["password"] = password
                 store["ConnectionState"] = "CONNECTED"
-            except ConnectionFailed as failed:
+            except ConnectionFailed as error:
                 _log_out(state, store)
-                store.update(ConnectionState="FAILED", ConnectionErrorCode=str(failed))
+                store.update(ConnectionState="FAILED", ConnectionErrorCode=str(error))
 
 
 def in_cluster(state: KmsState, store: Entry, work: Callable[[ClusterSession], T]) -> T:
-    """Work as kmsuser in the cluster of a connected key store; a lost session is opened again once.
+    """Call `work` with a session in the cluster of a connected key store, and return its result.
 
-    If the work fails, the connection state stays, as in AWS.
+    A lost session is reopened once. If the work still fails, AwsError is raised and, as in AWS, the key store stays
+    CONNECTED.
     """
     if store["ConnectionState"] != "CONNECTED":
         raise AwsError("KMSInvalidStateException", f"{store['CustomKeyStoreId']} is not connected.")
@@ -49,10 +56,10 @@ def in_cluster(state: KmsState, store: Entry, work: Callable[[ClusterSession], T
             _log_out(state, store)
     try:
         return work(_log_in(state, store))
-    except ConnectionFailed as failed:
+    except ConnectionFailed as error:
         _log_out(state, store)
-        message = f"KMS cannot use {store['CloudHsmClusterId']}: {failed.__cause__ or failed}"
-        raise AwsError("KMSInvalidStateException", message) from failed
+        message = f"KMS cannot use {store['CloudHsmClusterId']}: {error.__cause__ or error}"
+        raise AwsError("KMSInvalidStateException", message) from error
 
 
 def check_connection(store: Entry, *allowed: str) -> None:
@@ -63,7 +70,7 @@ def check_connection(store: Entry, *allowed: str) -> None:
 
 
 def redundant_cluster(state: KmsState, cluster_id: str) -> ClusterRecord:
-    """The cluster; raises AwsError unless it is ACTIVE and has ACTIVE HSMs in two zones."""
+    """Return the cluster; raise AwsError unless it is ACTIVE and has ACTIVE HSMs in two zones."""
     cluster = state.cluster(cluster_id)
     if cluster is None:
         raise AwsError("CloudHsmClusterNotFoundException", f"{cluster_id} is not in this account and region.")
@@ -75,69 +82,75 @@ def redundant_cluster(state: KmsState, cluster_id: str) -> ClusterRecord:
     return cluster
 
 
-def _describe(state: KmsState, asked: Members) -> Members:
-    wanted = {"CustomKeyStoreId", "CustomKeyStoreName"} & asked.keys()
-    found = [api_members(store) for store in state.stores if all(store[name] == asked[name] for name in wanted)]
-    if wanted and not found:
+def _describe_stores(state: KmsState, request: Members) -> Members:
+    filter_names = {"CustomKeyStoreId", "CustomKeyStoreName"} & request.keys()
+    stores = [
+        api_members(store) for store in state.stores if all(store[name] == request[name] for name in filter_names)
+    ]
+    if filter_names and not stores:
         raise AwsError("CustomKeyStoreNotFoundException", "There is no such custom key store.")
-    return {"CustomKeyStores": found, "Truncated": False}
+    return {"CustomKeyStores": stores, "Truncated": False}
 
 
-def _create(state: KmsState, asked: Members) -> Members:
-    if missing := {*_SETTINGS, "KeyStorePassword"} - asked.keys():
+def _create_store(state: KmsState, request: Members) -> Members:
+    """Answer CreateCustomKeyStore. Repeating a request returns the same key store while it is disconnected."""
+    if missing := {*_SETTINGS, "KeyStorePassword"} - request.keys():
         raise AwsError("ValidationException", f"{', '.join(sorted(missing))} must be given.")
-    wanted = {name: asked[name] for name in _SETTINGS}
-    wanted.update(password=asked["KeyStorePassword"], ConnectionState="DISCONNECTED")
-    same = next((store for store in state.stores if wanted.items() <= store.items()), None)
-    return {"CustomKeyStoreId": (same or _add(state, wanted))["CustomKeyStoreId"]}
+    new_store = {name: request[name] for name in _SETTINGS}
+    new_store.update(password=request["KeyStorePassword"], ConnectionState="DISCONNECTED")
+    identical_store = next((store for store in state.stores if new_store.items() <= store.items()), None)
+    return {"CustomKeyStoreId": (identical_store or _add_store(state, new_store))["CustomKeyStoreId"]}
 
 
-def _add(state: KmsState, store: Entry) -> Entry:
-    _check_name(state, store["CustomKeyStoreName"])
+def _add_store(state: KmsState, store: Entry) -> Entry:
+    """Validate a new key store against its cluster and the other key stores, give it an id, and add it."""
+    _check_name_is_free(state, store["CustomKeyStoreName"])
     certificate = redundant_cluster(state, store["CloudHsmClusterId"]).certificates["ClusterCertificate"]
-    if any(_certificate(state, other) == certificate for other in state.stores):
+    if any(_cluster_certificate(state, other) == certificate for other in state.stores):
         raise AwsError("CloudHsmClusterInUseException", "The cluster, or one related to it, has a custom key store.")
     _check_anchor(store["TrustAnchorCertificate"], certificate)
-    if len(state.stores) >= _MOST_STORES:
-        raise AwsError("LimitExceededException", f"The account has {_MOST_STORES} custom key stores.")
+    if len(state.stores) >= _MAX_STORES:
+        raise AwsError("LimitExceededException", f"The account has {_MAX_STORES} custom key stores.")
     store.update(CustomKeyStoreId=f"cks-{secrets.token_hex(9)[1:]}", CustomKeyStoreType="AWS_CLOUDHSM")
     store.update(CreationDate=state.lab.clock(), certificate=certificate)
     state.stores.append(store)
     return store
 
 
-def _connect(state: KmsState, asked: Members) -> Members:
-    store = state.store(asked)
+def _connect(state: KmsState, request: Members) -> Members:
+    store = state.store(request)
     check_connection(store, "DISCONNECTED", "CONNECTING", "CONNECTED")
     if store["ConnectionState"] == "DISCONNECTED":
         store.update(ConnectionState="CONNECTING", since=state.lab.clock())
     return {}
 
 
-def _disconnect(state: KmsState, asked: Members) -> Members:
-    store = state.store(asked)
+def _disconnect(state: KmsState, request: Members) -> Members:
+    store = state.store(request)
     check_connection(store, "CONNECTED", "CONNECTING", "FAILED")
     _log_out(state, store)
     store.update(ConnectionState="DISCONNECTED", ConnectionErrorCode=None)
     return {}
 
 
-def _update(state: KmsState, asked: Members) -> Members:
-    store = state.store(asked)
-    only_name = asked.keys() <= {"CustomKeyStoreId", "NewCustomKeyStoreName"}
-    check_connection(store, "DISCONNECTED", *(["CONNECTED"] if only_name else []))
-    _check_name(state, asked.get("NewCustomKeyStoreName"))
-    if cluster_id := asked.get("CloudHsmClusterId"):
-        if redundant_cluster(state, cluster_id).certificates["ClusterCertificate"] != _certificate(state, store):
+def _update_store(state: KmsState, request: Members) -> Members:
+    store = state.store(request)
+    is_only_rename = request.keys() <= {"CustomKeyStoreId", "NewCustomKeyStoreName"}
+    check_connection(store, "DISCONNECTED", *(["CONNECTED"] if is_only_rename else []))
+    _check_name_is_free(state, request.get("NewCustomKeyStoreName"))
+    if cluster_id := request.get("CloudHsmClusterId"):
+        if redundant_cluster(state, cluster_id).certificates["ClusterCertificate"] != _cluster_certificate(
+            state, store
+        ):
             raise AwsError("CloudHsmClusterNotRelatedException", f"{cluster_id} has another cluster certificate.")
         store["CloudHsmClusterId"] = cluster_id
-    store["CustomKeyStoreName"] = asked.get("NewCustomKeyStoreName", store["CustomKeyStoreName"])
-    store["password"] = asked.get("KeyStorePassword", store.get("password", ""))
+    store["CustomKeyStoreName"] = request.get("NewCustomKeyStoreName", store["CustomKeyStoreName"])
+    store["password"] = request.get("KeyStorePassword", store.get("password", ""))
     return {}
 
 
-def _delete(state: KmsState, asked: Members) -> Members:
-    store = state.store(asked)
+def _delete_store(state: KmsState, request: Members) -> Members:
+    store = state.store(request)
     check_connection(store, "DISCONNECTED")
     if any(key.get("CustomKeyStoreId") == store["CustomKeyStoreId"] for key in state.keys):
         raise AwsError("CustomKeyStoreHasCMKsException", "The custom key store contains KMS keys.")
@@ -146,14 +159,17 @@ def _delete(state: KmsState, asked: Members) -> Members:
 
 
 def _log_in(state: KmsState, store: Entry) -> ClusterSession:
+    """Open and remember a session in the key store's cluster, or raise ConnectionFailed with KMS's error code."""
     cluster = state.cluster(store["CloudHsmClusterId"])
     if cluster is None:
         raise ConnectionFailed("CLUSTER_NOT_FOUND")
-    free = [count for name, count in state.lab.free_addresses().items() if name in cluster.subnets.values()]
+    free_address_counts = [
+        count for subnet_id, count in state.lab.free_addresses().items() if subnet_id in cluster.subnets.values()
+    ]
     for code, applies in (
         ("INTERNAL_ERROR", state.lab.has_fault("kms-failing")),
-        ("SUBNET_NOT_FOUND", None in free),
-        ("INSUFFICIENT_FREE_ADDRESSES_IN_SUBNET", 0 in free),
+        ("SUBNET_NOT_FOUND", None in free_address_counts),
+        ("INSUFFICIENT_FREE_ADDRESSES_IN_SUBNET", 0 in free_address_counts),
         ("INSUFFICIENT_CLOUDHSM_HSMS", not cluster.active_hsms),
     ):
         if applies:
@@ -168,15 +184,18 @@ def _log_out(state: KmsState, store: Entry) -> None:
         session.close()
 
 
-def _certificate(state: KmsState, store: Entry) -> str | None:
-    """The certificate of the key store's cluster; older labs did not keep it with the key store."""
+def _cluster_certificate(state: KmsState, store: Entry) -> str | None:
+    """Return the certificate of the key store's cluster or, if that is deleted, the key store's copy of it.
+
+    Key stores that older versions of the lab created have no copy.
+    """
     cluster = state.cluster(store["CloudHsmClusterId"])
     if cluster:
         return cluster.certificates["ClusterCertificate"]
     return store.get("certificate")
 
 
-def _check_name(state: KmsState, name: str | None) -> None:
+def _check_name_is_free(state: KmsState, name: str | None) -> None:
     if any(store["CustomKeyStoreName"] == name for store in state.stores):
         raise AwsError("CustomKeyStoreNameInUseException", "The name is in use.")
 
@@ -192,10 +211,10 @@ def _check_anchor(anchor: str, certificate: str) -> None:
 
 
 OPERATIONS: Mapping[str, Callable[[KmsState, Members], Members]] = {
-    "DescribeCustomKeyStores": _describe,
-    "CreateCustomKeyStore": _create,
+    "DescribeCustomKeyStores": _describe_stores,
+    "CreateCustomKeyStore": _create_store,
     "ConnectCustomKeyStore": _connect,
     "DisconnectCustomKeyStore": _disconnect,
-    "UpdateCustomKeyStore": _update,
-    "DeleteCustomKeyStore": _delete,
+    "UpdateCustomKeyStore": _update_store,
+    "DeleteCustomKeyStore": _delete_store,
 }

@@ -1,4 +1,8 @@
-"""Filter patterns of CloudWatch Logs for unstructured events (user guide, filter pattern syntax)."""
+"""Parses and applies the filter patterns of CloudWatch Logs, for the lab's emulation of FilterLogEvents.
+
+Only patterns for unstructured events are supported (user guide, filter pattern syntax): words or quoted phrases that
+are required, excluded (`-term`) or alternatives (`?term`).
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from dataclasses import dataclass
 from hsmctl.lab.aws.protocol import AwsError, not_implemented
 
 _TERM = re.compile(r'\s*([?-]?)(?:"([^"]+)"|(\w+))(?=\s|$)')
-_MOST_CHARACTERS = 1024
+_MAX_PATTERN_LENGTH = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +38,7 @@ def parse_pattern(text: str) -> TermPattern:
     """
     if text.lstrip().startswith(("{", "[", "%")):
         raise not_implemented("This kind of filter pattern")
-    if len(text) > _MOST_CHARACTERS or _TERM.sub("", text).strip():
+    if len(text) > _MAX_PATTERN_LENGTH or _TERM.sub("", text).strip():
         raise AwsError("InvalidParameterException", "Invalid filter pattern")
     terms: dict[str, tuple[str, ...]] = {"": (), "-": (), "?": ()}
     for sign, phrase, word in _TERM.findall(text):

@@ -1,4 +1,10 @@
-"""FilterLogEvents for the audit log of one HSM, with AWS's patterns, order and page limits, which moto lacks."""
+"""The lab's emulation of CloudWatch Logs' FilterLogEvents, for the audit log of one HSM.
+
+The library moto stores the log events, but lacks AWS's filter patterns, order and page limits, so the search is done
+here. It also applies the injected faults `logs-late`, `logs-busy` and `logs-second-layout`. A `BusyLog` is a stream's
+stored events, merged under `logs-busy` with a million computed ones a day. An event's "position" is its index there,
+and a page token is the range of positions that remain.
+"""
 
 from __future__ import annotations
 
@@ -18,28 +24,32 @@ _PAGE_BYTES = 1_048_576
 _EVENT_OVERHEAD = 26
 """The bytes that CloudWatch Logs counts for an event, apart from its message."""
 _SEARCHED_PER_PAGE = 250_000
-"""After this many events a page ends, even if it is empty. AWS does not document its number."""
+"""A page ends after this many events were searched, even if none matched. AWS does not document its limit."""
 _FIRST_OF_2024 = 1_704_067_200_000
+"""The earliest `startTime`, in milliseconds since the epoch, for which the newest events can be listed first."""
 _DAY = 86_400
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogDistortion:
-    """What the active faults do to the audit log of an HSM."""
+    """How the injected faults change the audit log of an HSM."""
 
     late_seconds: float = 0.0
+    """How long an entry takes to reach CloudWatch Logs."""
     busy_since: float | None = None
-    """When the busy application was turned on, in seconds since the epoch. Its entries begin a day earlier."""
+    """When `logs-busy` was injected, in seconds since the epoch, or None. The computed entries begin a day earlier."""
     has_second_layout: bool = False
+    """Whether entries use AWS's other layout, with the fields `Key Handle` and `Target User Name`."""
 
 
 @dataclass(frozen=True, slots=True)
 class FilterLogEvents:
-    """Answers FilterLogEvents from the events that moto holds, as the faults `logs-…` change them."""
+    """Answers FilterLogEvents from the events that moto holds, with the injected faults applied."""
 
     vpc: LabVpc
     moto: AwsService
     distortion_of: Callable[[str], LogDistortion]
+    """Returns the effect of the faults on the stream with this name, which is an HSM's id."""
     clock: Callable[[], float]
 
     def __call__(self, call: Call) -> Answer:
@@ -53,15 +63,15 @@ class FilterLogEvents:
         streams = request.get("logStreamNames", ())
         if not group.startswith("/aws/cloudhsm/") or len(streams) != 1 or call.region != self.vpc.region:
             return self.moto.answer(call)
-        described = self.moto.answer(_describe_streams(call, group))  # this also delivers new entries
-        if described.status != 200:
-            return described
+        streams_answer = self.moto.answer(_describe_streams_call(call, group))  # also copies new entries to moto
+        if streams_answer.status != 200:
+            return streams_answer
         distortion = self.distortion_of(streams[0])
-        log = self._log(group, streams[0], distortion)
+        log = self._read_stream(group, streams[0], distortion)
         page = next_page(log, request, has_second_layout=distortion.has_second_layout)
         return Answer(body=json.dumps(page).encode(), content_type="application/x-amz-json-1.1")
 
-    def _log(self, group: str, stream_name: str, distortion: LogDistortion) -> BusyLog:
+    def _read_stream(self, group: str, stream_name: str, distortion: LogDistortion) -> BusyLog:
         """Return what CloudWatch Logs has received of a stream."""
         from moto.logs.models import logs_backends
 
@@ -77,28 +87,28 @@ class FilterLogEvents:
 
 
 def next_page(log: BusyLog, request: Mapping[str, Any], *, has_second_layout: bool = False) -> dict[str, object]:
-    """Return the answer to a request about one stream."""
+    """Search one stream's log, and return the page of events that the request asks for."""
     (stream_name,) = request["logStreamNames"]
-    positions = _positions(log, request)
+    positions = _positions_to_search(log, request)
     searched = positions[:_SEARCHED_PER_PAGE]
-    rest = positions[_SEARCHED_PER_PAGE:]
+    remaining = positions[_SEARCHED_PER_PAGE:]
     events: list[dict[str, object]] = []
-    size = 0
+    page_bytes = 0
     for position, entry in log.matching(searched, parse_pattern(request.get("filterPattern", ""))):
         message = in_second_layout(entry.text) if has_second_layout else entry.text
-        size += len(message) + _EVENT_OVERHEAD
-        if size > _PAGE_BYTES or len(events) == request.get("limit", _PAGE_EVENTS):
-            rest = positions[positions.index(position) :]
+        page_bytes += len(message) + _EVENT_OVERHEAD
+        if page_bytes > _PAGE_BYTES or len(events) == request.get("limit", _PAGE_EVENTS):
+            remaining = positions[positions.index(position) :]
             break
         times = {"timestamp": entry.milliseconds, "ingestionTime": entry.milliseconds}
         events.append({"logStreamName": stream_name, **times, "message": message, "eventId": f"{position:056}"})
     page: dict[str, object] = {"events": events, "searchedLogStreams": []}
-    if rest:
-        page["nextToken"] = f"{rest.start} {rest.stop} {rest.step}"
+    if remaining:
+        page["nextToken"] = f"{remaining.start} {remaining.stop} {remaining.step}"
     return page
 
 
-def _positions(log: BusyLog, request: Mapping[str, Any]) -> range:
+def _positions_to_search(log: BusyLog, request: Mapping[str, Any]) -> range:
     """Return the positions that remain to be searched, in the order that was asked for."""
     if token := request.get("nextToken"):
         try:
@@ -113,7 +123,8 @@ def _positions(log: BusyLog, request: Mapping[str, Any]) -> range:
     return positions[::-1]
 
 
-def _describe_streams(call: Call, group: str) -> Call:
+def _describe_streams_call(call: Call, group: str) -> Call:
+    """Return a DescribeLogStreams request for the log group, from the same caller."""
     body = json.dumps({"logGroupName": group, "limit": 1}).encode()
     target = call.headers["x-amz-target"].replace("FilterLogEvents", "DescribeLogStreams")
     return replace(call, body=body, headers={**call.headers, "x-amz-target": target, "content-length": str(len(body))})

@@ -1,4 +1,8 @@
-"""Operations that the lab answers itself, because moto's answer is wrong or too slow."""
+"""Corrections to moto, the library that emulates most AWS services for the lab.
+
+For a few operations moto's answer is wrong or too slow. The router calls the handlers of this file instead; each
+answers by itself, or adjusts the request to moto or moto's answer.
+"""
 
 from __future__ import annotations
 
@@ -15,65 +19,75 @@ from hsmctl.lab.aws.sts import Sts
 
 
 def gaps(account_id: str, access_key_id: str, rest: AwsService) -> Mapping[tuple[str, str], Gap]:
-    """Their handlers by service and operation; `rest` answers for other access keys."""
-    identity = Sts(account_id)
+    """Return the handlers by service and operation. `access_key_id` is the lab's own access key."""
+    sts = Sts(account_id)
 
-    def caller(call: Call) -> Answer:
+    def get_caller_identity(call: Call) -> Answer:
         # moto does not know the lab's own access key, and the answer must not wait for moto's start.
         if call.access_key_id == access_key_id:
-            return identity.answer(call)
+            return sts.answer(call)
         return rest.answer(call)
 
     return {
-        ("sts", "GetCallerIdentity"): caller,
+        ("sts", "GetCallerIdentity"): get_caller_identity,
         ("iam", "GetAccountSummary"): lambda call: _with_root_mfa(rest.answer(call)),
-        ("iam", "GetCredentialReport"): lambda call: _written_now(rest.answer(call)),
-        ("monitoring", "ListMetrics"): lambda call: _each_metric_once(rest.answer(call)),
+        ("iam", "GetCredentialReport"): lambda call: _with_current_time(rest.answer(call)),
+        ("monitoring", "ListMetrics"): lambda call: _remove_duplicate_metrics(rest.answer(call)),
         ("secretsmanager", "PutSecretValue"): lambda call: _put_keeping_labels(call, rest),
         ("ssm", "PutParameter"): lambda call: rest.answer(_with_default_key(call)),
     }
 
 
 def caller_arn(account_id: str, access_key_id: str, rest: AwsService, call: Call) -> str:
-    """The ARN of the caller: the lab's default user, or a user created in moto's IAM."""
+    """Return the ARN of a request's caller: the lab's default user, or an identity created in moto's IAM."""
     if call.access_key_id == access_key_id:
         return f"arn:aws:iam::{account_id}:user/lab"
-    scope = call.headers.get("authorization", "").replace(f"/{call.service}/aws4_request", "/sts/aws4_request")
-    headers = {"authorization": scope, "content-type": "application/x-www-form-urlencoded", "host": "sts.amazonaws.com"}
-    asked = replace(call, service="sts", headers=headers, body=b"Action=GetCallerIdentity&Version=2011-06-15")
-    found = re.search(rb"<Arn>([^<]+)</Arn>", rest.answer(asked).body)
-    if found:
-        return found[1].decode()
+    authorization = call.headers.get("authorization", "").replace(f"/{call.service}/aws4_request", "/sts/aws4_request")
+    headers = {
+        "authorization": authorization,
+        "content-type": "application/x-www-form-urlencoded",
+        "host": "sts.amazonaws.com",
+    }
+    identity_call = replace(call, service="sts", headers=headers, body=b"Action=GetCallerIdentity&Version=2011-06-15")
+    arn_match = re.search(rb"<Arn>([^<]+)</Arn>", rest.answer(identity_call).body)
+    if arn_match:
+        return arn_match[1].decode()
     return f"access key {call.access_key_id}"
 
 
 def _with_default_key(call: Call) -> Call:
-    """PutParameter without KeyId encrypts with aws/ssm, also when it overwrites; moto would keep the earlier key."""
-    request = _request(call)
+    """Name the key aws/ssm in a PutParameter request for a SecureString that has no `KeyId`.
+
+    AWS uses that key also when it overwrites a parameter, whereas moto would keep the earlier key.
+    """
+    request = _parse_json_request(call)
     if request.get("Type") != "SecureString" or request.get("KeyId"):
         return call
-    return _other_request(call, "PutParameter", {**request, "KeyId": "alias/aws/ssm"})
+    return _derive_call(call, "PutParameter", {**request, "KeyId": "alias/aws/ssm"})
 
 
-def _put_keeping_labels(call: Call, rest: AwsService) -> Answer:
-    """PutSecretValue moves only the labels that it names; moto takes all others off the version that was current."""
-    request = _request(call)
+def _put_keeping_labels(call: Call, moto: AwsService) -> Answer:
+    """Run PutSecretValue, then restore the staging labels that moto wrongly removed.
+
+    AWS moves only the labels that the request names. moto also takes all others off the version that was current.
+    """
+    request = _parse_json_request(call)
     secret = {"SecretId": request.get("SecretId", "")}
-    described = rest.answer(_other_request(call, "DescribeSecret", secret))
-    answer = rest.answer(call)
-    moved = request.get("VersionStages") or ["AWSCURRENT"]
-    if described.status != 200 or answer.status != 200 or "AWSCURRENT" not in moved:
+    description_before = moto.answer(_derive_call(call, "DescribeSecret", secret))
+    answer = moto.answer(call)
+    moved_labels = request.get("VersionStages") or ["AWSCURRENT"]
+    if description_before.status != 200 or answer.status != 200 or "AWSCURRENT" not in moved_labels:
         return answer
-    for version, labels in json.loads(described.body).get("VersionIdsToStages", {}).items():
+    for version, labels in json.loads(description_before.body).get("VersionIdsToStages", {}).items():
         if "AWSCURRENT" in labels:
-            for label in sorted(set(labels) - {"AWSPREVIOUS", *moved}):
+            for label in sorted(set(labels) - {"AWSPREVIOUS", *moved_labels}):
                 update = {**secret, "VersionStage": label, "MoveToVersionId": version}
-                rest.answer(_other_request(call, "UpdateSecretVersionStage", update))
+                moto.answer(_derive_call(call, "UpdateSecretVersionStage", update))
     return answer
 
 
-def _request(call: Call) -> dict[str, Any]:
-    """The members of a JSON request; none if it is malformed, which moto reports."""
+def _parse_json_request(call: Call) -> dict[str, Any]:
+    """Return the members of a JSON request; empty if it is malformed, which moto will report."""
     try:
         request = json.loads(call.body)
     except ValueError:
@@ -81,29 +95,29 @@ def _request(call: Call) -> dict[str, Any]:
     return request if isinstance(request, dict) else {}
 
 
-def _other_request(call: Call, operation: str, request: Mapping[str, object]) -> Call:
-    """A JSON request of the same caller to the same service."""
+def _derive_call(call: Call, operation: str, request: Mapping[str, object]) -> Call:
+    """Return another JSON request from the same caller to the same service."""
     body = json.dumps(request).encode()
     target = f"{call.headers['x-amz-target'].rpartition('.')[0]}.{operation}"
     return replace(call, body=body, headers={**call.headers, "x-amz-target": target, "content-length": str(len(body))})
 
 
 def _with_root_mfa(answer: Answer) -> Answer:
-    """The account's summary with MFA for the root user, which nobody can switch on through moto."""
-    off, on = (b"<key>AccountMFAEnabled</key><value>%d</value>" % value for value in (0, 1))
-    return replace(answer, body=re.sub(rb">\s+<", b"><", answer.body).replace(off, on))
+    """Make GetAccountSummary report MFA for the root user, which cannot be enabled through moto."""
+    disabled_xml, enabled_xml = (b"<key>AccountMFAEnabled</key><value>%d</value>" % value for value in (0, 1))
+    return replace(answer, body=re.sub(rb">\s+<", b"><", answer.body).replace(disabled_xml, enabled_xml))
 
 
-def _written_now(answer: Answer) -> Answer:
-    """The credential report with its true time: moto writes it for each request, and dates it 2015."""
+def _with_current_time(answer: Answer) -> Answer:
+    """Date the credential report now. moto generates it for each request, but dates it 2015."""
     now = f"<GeneratedTime>{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}".encode()
     return replace(answer, body=re.sub(rb"<GeneratedTime>[^<]*", now, answer.body))
 
 
-def _each_metric_once(answer: Answer) -> Answer:
-    """The answer to ListMetrics without duplicates: moto repeats a metric with two dimensions for each value."""
+def _remove_duplicate_metrics(answer: Answer) -> Answer:
+    """Remove duplicates from ListMetrics: moto lists a metric with two dimensions once for each value."""
     if answer.status != 200 or not answer.body.startswith(b"{"):  # moto's content type is "text"
         return answer
-    listed = json.loads(answer.body)
-    once = {json.dumps(metric, sort_keys=True): metric for metric in listed.get("Metrics", [])}
-    return replace(answer, body=json.dumps({**listed, "Metrics": list(once.values())}).encode())
+    listing = json.loads(answer.body)
+    unique_metrics = {json.dumps(metric, sort_keys=True): metric for metric in listing.get("Metrics", [])}
+    return replace(answer, body=json.dumps({**listing, "Metrics": list(unique_metrics.values())}).encode())

@@ -1,7 +1,8 @@
-"""Answer AWS requests with moto, for all services that the lab does not emulate itself.
+"""Answers AWS requests with the library moto, for all services that the lab does not emulate itself.
 
-moto is imported on first use or during a pause. Requests run one at a time. moto's state belongs to the process, so
-requests that change something are written to a journal and repeated after a restart.
+The router sends requests here last. moto is slow to import, so it is loaded on first use or while the lab is idle.
+Requests run one at a time. moto keeps its state in memory, so requests that change something are written to a journal
+and replayed after a restart.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ _ACCOUNT_HEADER = "HTTP_X_MOTO_ACCOUNT_ID"
 _log = logging.getLogger(__name__)
 
 Preparation = Callable[[str], None]
-"""Copies the lab's state into a service of moto, for a request in this region; "" before the first change."""
+"""Copies the lab's own state, such as its VPC, into one service of moto before a request. It takes the request's
+region, which is empty when all services are prepared in advance."""
 
 
 class MotoService:
@@ -36,15 +38,15 @@ class MotoService:
     def __init__(
         self, account_id: str, access_key_id: str, journal: MotoJournal, preparations: Mapping[str, Preparation]
     ) -> None:
-        """Answer for one account and access key; `preparations` run before requests, by signing name of the service."""
+        """Answer for one account. `preparations` run before each request, by the service's signing name."""
         self._account_id = account_id
         self._access_key_id = access_key_id
         self._journal = journal
         self._preparations = preparations
         self._lock = threading.RLock()
         self._dispatcher: Any = None
-        self._prepared = False
-        self._used: set[str] = set()
+        self._is_prepared = False
+        self._used_services: set[str] = set()
 
     def warm_up(self) -> None:
         """Open moto and prepare its services, so that the first request does not have to wait."""
@@ -53,7 +55,7 @@ class MotoService:
             self._prepare_all()
 
     def open_moto(self) -> None:
-        """Import moto and repeat the journal, once."""
+        """Import moto and replay the journal, unless that is already done."""
         with self._lock:
             if self._dispatcher is None:
                 self._open()
@@ -64,7 +66,7 @@ class MotoService:
         return bool(self._journal)
 
     def issued(self, access_key_id: str) -> bool:
-        """Whether the access key was created in moto's IAM or STS; imports moto only if there can be any."""
+        """Return whether moto's IAM or STS created this access key. Imports moto only if there can be any."""
         if self._dispatcher is None and not self._journal:
             return False
         self.open_moto()
@@ -74,20 +76,23 @@ class MotoService:
             return any(access_key_id in account["aws"].access_keys for account in list(iam_backends.values()))
 
     def subnets(self, region: str, names: Collection[str]) -> Mapping[str, SubnetPlace]:
-        """Those of the named subnets that users created in EC2; imports moto only if there can be any."""
-        if "ec2" not in self._used and not self._journal:
+        """Return the VPC and zone of each subnet id in `names` that exists in moto's EC2.
+
+        Imports moto only if users can have created any subnets.
+        """
+        if "ec2" not in self._used_services and not self._journal:
             return {}
         self.open_moto()
         from moto.ec2.models import ec2_backends
 
         with self._lock:
             zones = ec2_backends[self._account_id][region].subnets.values()
-            found = [subnet for zone in zones for subnet in zone.values() if subnet.id in names]
+            named_subnets = [subnet for zone in zones for subnet in zone.values() if subnet.id in names]
             return {
                 subnet.id: SubnetPlace(
                     subnet.vpc_id, subnet.availability_zone, bool(subnet.ipv6_cidr_block_associations)
                 )
-                for subnet in found
+                for subnet in named_subnets
             }
 
     def answer(self, call: Call) -> Answer:
@@ -105,24 +110,24 @@ class MotoService:
             return answer
 
     def _open(self) -> None:
-        """Import moto, reset it, and repeat the journal."""
+        """Import moto, reset it, and replay the journal."""
         from moto.moto_api._internal import moto_api_backends
         from moto.moto_server.werkzeug_app import DomainDispatcherApplication
 
         moto_api_backends["global"].reset()
-        self._dispatcher = DomainDispatcherApplication(_application)
+        self._dispatcher = DomainDispatcherApplication(_create_application)
         for entry in self._journal.entries():
-            self._repeat(entry)
+            self._replay(entry)
 
     def _prepare_all(self) -> None:
         """Prepare every service before the first change, which may refer to any; EC2 takes seconds to import."""
-        if not self._prepared:
-            self._prepared = True
+        if not self._is_prepared:
+            self._is_prepared = True
             for preparation in self._preparations.values():
                 preparation("")
 
-    def _repeat(self, entry: JournalEntry) -> None:
-        """Repeat a request; it fails if its object no longer exists, for example an HSM's network interface."""
+    def _replay(self, entry: JournalEntry) -> None:
+        """Replay a request. A failure is only logged: its object, such as an HSM's interface, may be gone."""
         try:
             answer = self._run(entry)
         except AwsError as error:
@@ -141,10 +146,10 @@ class MotoService:
         from werkzeug.test import run_wsgi_app
 
         call = entry.call
-        environ = self._environ(entry.call)
-        if not self._has(environ):
+        environ = self._to_wsgi_environ(entry.call)
+        if not self._has_service(environ):
             raise not_implemented(f"The service {call.service}")
-        self._used.add(call.service)
+        self._used_services.add(call.service)
         if changes(call):
             self._prepare_all()
         if preparation := self._preparations.get(call.service):
@@ -152,21 +157,21 @@ class MotoService:
         application = self._dispatcher.get_application(environ)
         mock_random.seed(entry.seed)  # last, because setting up a service also uses random numbers
         body, status, headers = run_wsgi_app(application, environ, buffered=True)
-        answer = _answer(b"".join(body), int(status.split()[0]), dict(headers))
+        answer = _build_answer(b"".join(body), int(status.split()[0]), dict(headers))
         # moto's AWS errors are JSON or XML; HTML comes from its web server, for an operation that it does not have.
         if answer.status >= 400 and answer.content_type.startswith("text/html"):
             raise not_implemented(f"The operation {call.operation} of {call.service}")
         return answer
 
-    def _has(self, environ: WSGIEnvironment) -> bool:
-        """Whether moto has the service; checked here because moto's own check prints a message."""
+    def _has_service(self, environ: WSGIEnvironment) -> bool:
+        """Return whether moto has the request's service. This avoids moto's own check, which prints a message."""
         host = self._dispatcher.infer_service_region_host(environ, environ["PATH_INFO"])
         return host is not None and any(
             pattern.match(f"http://{host}") for _, pattern in self._dispatcher.backend_url_patterns
         )
 
-    def _environ(self, call: Call) -> WSGIEnvironment:
-        """The request in WSGI format."""
+    def _to_wsgi_environ(self, call: Call) -> WSGIEnvironment:
+        """Convert a request to a WSGI environment."""
         environ: WSGIEnvironment = {
             "REQUEST_METHOD": call.method,
             "PATH_INFO": call.path,
@@ -184,14 +189,14 @@ class MotoService:
         return environ
 
 
-def _answer(body: bytes, status: int, headers: dict[str, str]) -> Answer:
-    """The answer of moto, without the headers that the gateway adds."""
-    own = ("content-type", "content-length", "x-amzn-requestid")
-    others = {name: value for name, value in headers.items() if name.lower() not in own}
-    return Answer(body=body, content_type=headers.get("Content-Type", ""), status=status, headers=others)
+def _build_answer(body: bytes, status: int, headers: dict[str, str]) -> Answer:
+    """Return moto's response as an `Answer`, without the headers that the lab's HTTP endpoint adds."""
+    gateway_headers = ("content-type", "content-length", "x-amzn-requestid")
+    other_headers = {name: value for name, value in headers.items() if name.lower() not in gateway_headers}
+    return Answer(body=body, content_type=headers.get("Content-Type", ""), status=status, headers=other_headers)
 
 
-def _application(service: Any) -> Any:  # noqa: ANN401 - moto's own types
+def _create_application(service: Any) -> Any:  # noqa: ANN401 - moto's own types
     """Create moto's application for one service; missing operations and failures are returned as HTML pages."""
     from moto.moto_server.werkzeug_app import create_backend_app
 

@@ -1,7 +1,8 @@
-"""The changes that users make to the lab's routes, ACLs and links, so that a printed fix can be rehearsed.
+"""Stores users' changes to the lab's routes, network ACLs and links, so that a suggested fix can be tried out.
 
-The network document is created for each request, so changes are stored as requests and repeated on it. A change that
-was made during a network fault ends with that fault: otherwise the fault could not be injected a second time.
+The lab's network is a "document" of describe results, which is rebuilt for each request. So a change is stored as its
+API request and replayed on each new document, with the functions of `network_edits.py`. A change that was made during
+an injected network fault ends with that fault; otherwise the fault could not be injected a second time.
 """
 
 from __future__ import annotations
@@ -26,13 +27,13 @@ _EDITS: Mapping[str, Edit] = {**{name: edit for name, (_, edit) in EC2_EDITS.ite
 
 
 class NetworkChanges:
-    """Takes the changes to objects of the network document; `rest` (moto) takes those to other objects."""
+    """Handles the requests that change the network document, and passes those for other objects to moto."""
 
-    def __init__(self, path: Path, region: str, rest: AwsService, fault_ids: Callable[[], set[str]]) -> None:
-        """`fault_ids` gives the active network faults."""
+    def __init__(self, path: Path, region: str, moto: AwsService, fault_ids: Callable[[], set[str]]) -> None:
+        """Store the changes in `path`. `fault_ids` returns the ids of the active network faults."""
         self._path = path
         self._region = region
-        self._rest = rest
+        self._moto = moto
         self._fault_ids = fault_ids
         self._lock = threading.Lock()
         self._ec2 = Ec2Model()
@@ -43,15 +44,15 @@ class NetworkChanges:
         """Called before a change is answered."""
 
     def gaps(self) -> Mapping[tuple[str, str], Gap]:
-        """The handlers by service and operation."""
+        """Return the handlers that the router calls instead of moto, by service and operation."""
         return {
             **{("ec2", name): partial(self._change_ec2, name) for name in EC2_EDITS},
             **{("directconnect", name): partial(self._change_direct_connect, name) for name in DIRECT_CONNECT_EDITS},
         }
 
     def apply(self, document: Document) -> None:
-        """Repeat the changes on a document; one that a later fault has made impossible is left out."""
-        for change in self._in_force():
+        """Replay the stored changes on a document, skipping any that a later fault has made impossible."""
+        for change in self._read_current_changes():
             with suppress(AwsError):
                 _EDITS[change["operation"]](document, change["parameters"])
 
@@ -60,24 +61,26 @@ class NetworkChanges:
         id_parameters, _ = EC2_EDITS[operation]
         named_ids = {form.get(name) for name in id_parameters.split()}
         if call.region != self._region or not named_ids <= ids_in(self.document()):
-            return self._rest.answer(call)
+            return self._moto.answer(call)
         if form.get("DryRun") == "true":
             raise AwsError("DryRunOperation", "Request would have succeeded, but DryRun flag is set.", 412)
-        return self._ec2.answer(operation, self._change(operation, {**form, "Region": call.region}))
+        return self._ec2.answer(operation, self._try_and_store(operation, {**form, "Region": call.region}))
 
     def _change_direct_connect(self, operation: str, call: Call) -> Answer:
-        given = self._direct_connect.request(operation, call.body)
-        return self._direct_connect.answer(operation, self._change(operation, given))
+        parameters = self._direct_connect.request(operation, call.body)
+        return self._direct_connect.answer(operation, self._try_and_store(operation, parameters))
 
-    def _change(self, operation: str, parameters: Parameters) -> Row:
+    def _try_and_store(self, operation: str, parameters: Parameters) -> Row:
+        """Try a change on the current document, store it if it succeeds, and return the answer's members."""
         with self._lock:
             result = _EDITS[operation](self.document(), parameters)
             change = {"operation": operation, "parameters": parameters, "faults": sorted(self._fault_ids())}
-            write_private(self._path, json.dumps([*self._in_force(), change]).encode())
+            write_private(self._path, json.dumps([*self._read_current_changes(), change]).encode())
         self.on_change()
         return result
 
-    def _in_force(self) -> list[Row]:
+    def _read_current_changes(self) -> list[Row]:
+        """Return the stored changes, except those made during a fault that has since been cleared."""
         if not self._path.exists():
             return []
         fault_ids = self._fault_ids()

@@ -1,7 +1,11 @@
-"""Handlers for the describe operations of EC2 and Direct Connect, which read the lab's network document.
+"""The router's handlers for the describe operations of EC2 and Direct Connect.
 
-In the lab's region, EC2's answers also include objects that users created in moto, except those that belong to a VPC of
-the document, and their changes to a cluster's security group and to the public addresses of its subnets.
+They answer from the "network document", the lab's own description of its VPCs and links, whose sections hold rows in
+AWS's format. The library moto emulates the rest of EC2 and has copies of some of these objects.
+
+In the lab's region, EC2's answers merge both: they add the objects that users created in moto, except those that belong
+to a VPC of the document. They also show users' changes to a cluster's security group, and to whether its subnets assign
+public addresses.
 """
 
 from __future__ import annotations
@@ -22,72 +26,83 @@ from hsmctl.net.rules.aws_query import READ_ONE_BY_ONE, NetworkKind
 
 
 def network_gaps(
-    document: Callable[[], Document], region: str, rest: AwsService, *, beside: Callable[[], bool]
+    document: Callable[[], Document], region: str, moto: AwsService, *, beside: Callable[[], bool]
 ) -> Mapping[tuple[str, str], Gap]:
-    """The handlers by service and operation.
+    """Return the handlers by service and operation.
 
-    `rest` (moto) answers for other regions and has the objects created by users; `beside` tells whether there are any.
+    Args:
+        document: Returns the current network document.
+        region: The lab's region.
+        moto: Answers for other regions, and has the objects that users created.
+        moto_has_state: Returns whether users have changed anything in moto. If not, moto need not be loaded.
     """
-    processes = _Ec2(document, region, rest, beside)
-    lines = _DirectConnect(document, region)
+    ec2 = _Ec2(document, region, moto, beside)
+    direct_connect = _DirectConnect(document, region)
     return {
-        **{("ec2", name): partial(processes.answer, name) for name in EC2},
-        ("ec2", "AssociateIamInstanceProfile"): processes.associate_profile,
-        **{("directconnect", name): partial(lines.answer, name) for name in DIRECT_CONNECT},
+        **{("ec2", name): partial(ec2.answer, name) for name in EC2},
+        ("ec2", "AssociateIamInstanceProfile"): ec2.associate_profile,
+        **{("directconnect", name): partial(direct_connect.answer, name) for name in DIRECT_CONNECT},
     }
 
 
 class _Ec2:
+    """Answers EC2's describe operations from the network document and moto."""
+
     def __init__(
-        self, document: Callable[[], Document], region: str, rest: AwsService, beside: Callable[[], bool]
+        self, document: Callable[[], Document], region: str, moto: AwsService, moto_has_state: Callable[[], bool]
     ) -> None:
         self._document = document
         self._region = region
-        self._rest = rest
-        self._beside = beside
+        self._moto = moto
+        self._moto_has_state = moto_has_state
         self._model = Ec2Model()
 
     def answer(self, operation: str, call: Call) -> Answer:
+        """Answer from the document, from moto, or from both, depending on which has the requested objects."""
         if call.region != self._region:
-            return self._rest.answer(call)
-        asked = parse_request(parse_form(call.body))
-        self._model.check_filters(operation, ROWS[operation], asked)
+            return self._moto.answer(call)
+        request = parse_request(parse_form(call.body))
+        self._model.check_filters(operation, ROWS[operation], request)
         document = self._document()
-        if operation in _ABOUT_ONE_OBJECT:
-            return self._about_one_object(operation, call, asked, document)
-        if not self._beside():
-            return self._from_document(operation, asked, document)
-        named = [name for names in asked.ids.values() for name in names]
-        ours = ids_in(document)
-        if named and ours.isdisjoint(named):
-            return self._rest.answer(call)
+        if operation in _SINGLE_OBJECT_OPERATIONS:
+            return self._answer_for_one_object(operation, call, request, document)
+        if not self._moto_has_state():
+            return self._answer_from_document(operation, request, document)
+        requested_ids = [object_id for ids in request.ids.values() for object_id in ids]
+        document_ids = ids_in(document)
+        if requested_ids and document_ids.isdisjoint(requested_ids):
+            return self._moto.answer(call)
         if operation == "DescribeInstances":
-            document = with_profiles(self._rest, call, document)
-        found = self._from_document(operation, asked, document)
+            document = with_profiles(self._moto, call, document)
+        document_answer = self._answer_from_document(operation, request, document)
         if operation in _CHANGEABLE:
-            every = replace(call, body=f"Action={operation}&Version=2016-11-15".encode())
-            found = _with_changes(found, self._rest.answer(every), *_CHANGEABLE[operation])
-        if named:
-            return found
-        return _merged(found, self._rest.answer(call), ours)
+            unfiltered_call = replace(call, body=f"Action={operation}&Version=2016-11-15".encode())
+            document_answer = _apply_user_changes(
+                document_answer, self._moto.answer(unfiltered_call), *_CHANGEABLE[operation]
+            )
+        if requested_ids:
+            return document_answer
+        return _merge_answers(document_answer, self._moto.answer(call), document_ids)
 
     def associate_profile(self, call: Call) -> Answer:
         form = parse_form(call.body)
         if call.region != self._region or form.get("InstanceId") not in ids_in(self._document()):
-            return self._rest.answer(call)
-        return self._model.answer("AssociateIamInstanceProfile", associate(self._rest, call, form))
+            return self._moto.answer(call)
+        return self._model.answer("AssociateIamInstanceProfile", associate(self._moto, call, form))
 
-    def _from_document(self, operation: str, asked: DescribeRequest, document: Document) -> Answer:
-        return self._model.answer(operation, EC2[operation](document, asked))
+    def _answer_from_document(self, operation: str, request: DescribeRequest, document: Document) -> Answer:
+        return self._model.answer(operation, EC2[operation](document, request))
 
-    def _about_one_object(self, operation: str, call: Call, asked: DescribeRequest, document: Document) -> Answer:
+    def _answer_for_one_object(
+        self, operation: str, call: Call, request: DescribeRequest, document: Document
+    ) -> Answer:
         """Answer an operation about a single object, from the document or from moto."""
         try:
-            return self._from_document(operation, asked, document)
+            return self._answer_from_document(operation, request, document)
         except AwsError:
-            if not self._beside():
+            if not self._moto_has_state():
                 raise
-            return self._rest.answer(call)
+            return self._moto.answer(call)
 
 
 class _DirectConnect:
@@ -97,58 +112,70 @@ class _DirectConnect:
         self._model = JsonModel("directconnect", "2012-10-25", "DirectConnectClientException")
 
     def answer(self, operation: str, call: Call) -> Answer:
-        given = self._model.request(operation, call.body)
-        asked = DescribeRequest(parameters={name: value for name, value in given.items() if isinstance(value, str)})
-        document = self._document() if call.region == self._region else _NOTHING
-        return self._model.answer(operation, DIRECT_CONNECT[operation](document, asked))
+        members = self._model.request(operation, call.body)
+        request = DescribeRequest(parameters={name: value for name, value in members.items() if isinstance(value, str)})
+        document = self._document() if call.region == self._region else _EMPTY_DOCUMENT
+        return self._model.answer(operation, DIRECT_CONNECT[operation](document, request))
 
 
-_ABOUT_ONE_OBJECT = frozenset(
+_SINGLE_OBJECT_OPERATIONS = frozenset(
     {"SearchTransitGatewayRoutes", "GetTransitGatewayRouteTablePropagations", "GetManagedPrefixListEntries"}
 )
-_NOTHING: Document = {str(kind): {} if kind in READ_ONE_BY_ONE else [] for kind in NetworkKind}
+_EMPTY_DOCUMENT: Document = {str(kind): {} if kind in READ_ONE_BY_ONE else [] for kind in NetworkKind}
 
 
 def ids_in(document: Document) -> set[str]:
-    """The ids of all objects in the document."""
+    """Return the ids of all objects in the document. A row's id is its first member."""
     rows = [row for kind, section in document.items() if kind not in READ_ONE_BY_ONE for row in section]
-    own = {next(iter(row.values())) for row in rows}
-    return {name for name in own if isinstance(name, str)} | set(document[NetworkKind.TRANSIT_ROUTES])
+    first_values = {next(iter(row.values())) for row in rows}
+    return {value for value in first_values if isinstance(value, str)} | set(document[NetworkKind.TRANSIT_ROUTES])
 
 
-def _merged(ours: Answer, others: Answer, own: set[str]) -> Answer:
-    """The answer from the document plus the rows of moto's answer that have no id of the document."""
-    if others.status != 200:
-        return ours
-    document = ElementTree.fromstring(ours.body)  # noqa: S314 - the lab wrote it
-    other = ElementTree.fromstring(others.body)  # noqa: S314 - the lab wrote it
-    rows = _rows(document)
-    for row in _rows(other):
-        if own.isdisjoint(text for element in row.iter() if _is_id(element.tag) and (text := element.text)):
+def _merge_answers(document_answer: Answer, moto_answer: Answer, document_ids: set[str]) -> Answer:
+    """Return the document's answer plus those rows of moto's answer that mention no id of the document."""
+    if moto_answer.status != 200:
+        return document_answer
+    document_xml = ElementTree.fromstring(document_answer.body)  # noqa: S314 - the lab wrote it
+    moto_xml = ElementTree.fromstring(moto_answer.body)  # noqa: S314 - the lab wrote it
+    rows = _rows_element(document_xml)
+    for row in _rows_element(moto_xml):
+        if document_ids.isdisjoint(text for element in row.iter() if _is_id(element.tag) and (text := element.text)):
             rows.append(row)
-    return _with_body(ours, document)
+    return _with_xml_body(document_answer, document_xml)
 
 
-def _with_changes(
-    ours: Answer, others: Answer, key: str, change: Callable[[ElementTree.Element, ElementTree.Element], None]
+def _apply_user_changes(
+    document_answer: Answer,
+    moto_answer: Answer,
+    id_element: str,
+    update_row: Callable[[ElementTree.Element, ElementTree.Element], None],
 ) -> Answer:
-    """The rows of the document, each with what users changed in its copy in moto; `key` is the element of the id."""
-    document = ElementTree.fromstring(ours.body)  # noqa: S314 - the lab wrote it
-    other = ElementTree.fromstring(others.body)  # noqa: S314 - the lab wrote it
-    copies = {row.findtext(key): row for row in _rows(other)}
-    for row in _rows(document):
-        if (copy := copies.get(row.findtext(key))) is not None:
-            change(row, copy)
-    return _with_body(ours, document)
+    """Return the document's answer, with each row updated from its copy in moto, which users may have changed.
+
+    Args:
+        id_element: The XML element that holds a row's id.
+        update_row: Takes a row and its copy, and updates the row.
+    """
+    document_xml = ElementTree.fromstring(document_answer.body)  # noqa: S314 - the lab wrote it
+    moto_xml = ElementTree.fromstring(moto_answer.body)  # noqa: S314 - the lab wrote it
+    copies = {row.findtext(id_element): row for row in _rows_element(moto_xml)}
+    for row in _rows_element(document_xml):
+        if (copy := copies.get(row.findtext(id_element))) is not None:
+            update_row(row, copy)
+    return _with_xml_body(document_answer, document_xml)
 
 
-def _change_group(row: ElementTree.Element, copy: ElementTree.Element) -> None:
-    """Add the inbound rules for address ranges and other groups, and remove revoked rules for its own members."""
-    members = f"{{*}}groups/*[{{*}}groupId='{row.findtext('{*}groupId')}']"
+def _update_group_from_copy(row: ElementTree.Element, copy: ElementTree.Element) -> None:
+    """Update a security group's row from its copy in moto.
+
+    Inbound rules for address ranges and other groups are added. The rules that allow the group's own members are
+    removed if users have revoked them.
+    """
+    self_reference_path = f"{{*}}groups/*[{{*}}groupId='{row.findtext('{*}groupId')}']"
     for direction in ("{*}ipPermissions", "{*}ipPermissionsEgress"):
-        if copy.find(f"{direction}/*/{members}") is None:
+        if copy.find(f"{direction}/*/{self_reference_path}") is None:
             for rules in row.findall(direction):
-                rules[:] = [rule for rule in rules if rule.find(members) is None]
+                rules[:] = [rule for rule in rules if rule.find(self_reference_path) is None]
     (inbound,) = row.findall("{*}ipPermissions")
     for rule in copy.findall("{*}ipPermissions/*"):
         for groups in rule.findall("{*}groups"):
@@ -157,28 +184,30 @@ def _change_group(row: ElementTree.Element, copy: ElementTree.Element) -> None:
             inbound.append(rule)
 
 
-def _change_subnet(row: ElementTree.Element, copy: ElementTree.Element) -> None:
+def _update_subnet_from_copy(row: ElementTree.Element, copy: ElementTree.Element) -> None:
     row.extend(copy.findall("{*}mapPublicIpOnLaunch"))
 
 
 _CHANGEABLE = {
-    "DescribeSecurityGroups": ("{*}groupId", _change_group),
-    "DescribeSubnets": ("{*}subnetId", _change_subnet),
+    "DescribeSecurityGroups": ("{*}groupId", _update_group_from_copy),
+    "DescribeSubnets": ("{*}subnetId", _update_subnet_from_copy),
 }
+"""For each operation whose rows users can change in moto, the XML element of the id and the update function."""
 
 
-def _with_body(ours: Answer, document: ElementTree.Element) -> Answer:
-    for element in document.iter():
+def _with_xml_body(answer: Answer, root: ElementTree.Element) -> Answer:
+    """Return the answer with this XML as its body, in EC2's default namespace instead of with prefixes."""
+    for element in root.iter():
         element.tag = element.tag.rpartition("}")[2]
-    document.set("xmlns", NAMESPACE)
-    return replace(ours, body=ElementTree.tostring(document, xml_declaration=True, encoding="UTF-8"))
+    root.set("xmlns", NAMESPACE)
+    return replace(answer, body=ElementTree.tostring(root, xml_declaration=True, encoding="UTF-8"))
 
 
-def _rows(answer: ElementTree.Element) -> ElementTree.Element:
-    """The element of an EC2 answer that has its rows."""
+def _rows_element(answer: ElementTree.Element) -> ElementTree.Element:
+    """Return the element of an EC2 answer whose children are the rows."""
     return next(element for element in answer if element.tag.rpartition("}")[2] not in ("requestId", "nextToken"))
 
 
 def _is_id(tag: str) -> bool:
-    """Whether an element has the id of a row or of its VPC."""
+    """Return whether an XML element holds an id, such as that of the row or of its VPC."""
     return tag.rpartition("}")[2].endswith("Id")

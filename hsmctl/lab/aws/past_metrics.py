@@ -1,6 +1,8 @@
-"""CloudWatch's values from before a lab with a history was started.
+"""The day of made-up CloudWatch metrics with which a `lab up --demo` lab begins.
 
-They are computed for each request and added to moto's answer: moto would need seconds to search a day of them.
+The library moto holds the values that were really measured. The past ones are computed for each GetMetricData request
+from a small summary, `PastCounts`, and added to moto's answer, because moto would need seconds to search a day of
+values.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from hsmctl.lab.aws.protocol import Answer, AwsService, Call
 
 _MINUTE = 60
 _IDLE_SESSIONS = 2
-"""One for each application."""
+"""The sessions that an HSM always has: one for each of the lab's sample applications."""
 _STATISTICS: Mapping[str, Callable[[Sequence[float]], float]] = {
     "Maximum": max,
     "Minimum": min,
@@ -32,7 +34,7 @@ _STATISTICS: Mapping[str, Callable[[Sequence[float]], float]] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PastCounts:
-    """What the HSMs of a cluster held in a period; times are seconds since the epoch."""
+    """How many keys and users a cluster's HSMs had from `since` to `until`, in seconds since the epoch."""
 
     cluster_id: str
     hsm_ids: Sequence[str]
@@ -41,15 +43,15 @@ class PastCounts:
     keys: int
     users: int
     jobs: Sequence[tuple[float, float, int]]
-    """Beginning and end of each batch job, and the keys that existed while it ran."""
+    """For each batch job, its start, its end, and the number of extra keys that existed while it ran."""
 
     def minutes(self, start: float, end: float) -> range:
-        """The whole minutes of the period that begin between these times."""
+        """Return the start of each full minute of the past period that begins between `start` and `end`."""
         first = math.ceil(max(start, self.since) / _MINUTE) * _MINUTE
         return range(first, math.ceil(min(end, self.until // _MINUTE * _MINUTE)), _MINUTE)
 
     def values(self, hsm_id: str, minute: int) -> Mapping[str, float]:
-        """The metrics of an HSM. The load comes in waves, the last of which ends with the period."""
+        """Return an HSM's metrics for a minute. The load comes in waves, the last of which ends with the period."""
         job_keys = sum(keys for began, ended, keys in self.jobs if began <= minute < ended)
         wave = math.sin((self.until - minute) / (11 * _MINUTE) * math.pi) ** 2
         noise = zlib.crc32(f"{hsm_id} {minute}".encode()) % 3
@@ -59,23 +61,25 @@ class PastCounts:
 
 
 class PastMetrics:
-    """Answers GetMetricData."""
+    """Answers GetMetricData with moto's values plus the computed past ones."""
 
     def __init__(
-        self, path: Path, region: str, rest: AwsService, backdated: Callable[[], Sequence[tuple[float, float]]]
+        self, path: Path, region: str, moto: AwsService, backdated: Callable[[], Sequence[tuple[float, float]]]
     ) -> None:
-        """`path` is the file of the `PastCounts`, if the lab has a history.
+        """Create the handler for the lab's region.
 
-        `backdated` gives the time of each fault that is to seem older, and by how many seconds.
+        Args:
+            path: The file with the `PastCounts`; it exists only in a lab with a history.
+            backdated: Returns, for each fault that should seem older, when it was injected and how many seconds older.
         """
         self._path = path
         self._region = region
-        self._rest = rest
+        self._moto = moto
         self._backdated = backdated
 
     def __call__(self, call: Call) -> Answer:
         """Answer as moto does, with the past values before its own."""
-        answer = self._rest.answer(call)
+        answer = self._moto.answer(call)
         if answer.status >= 400 or "x-amz-target" not in call.headers:  # old clients, which use XML, get no history
             return answer
         if call.region != self._region or not self._path.exists():
@@ -88,7 +92,7 @@ class PastMetrics:
             if query := queries.get(result["Id"]):
                 values = dict(_past_values(past, query, int(request["StartTime"]), request["EndTime"]))
                 values.update(zip(result["Timestamps"], result["Values"], strict=True))
-                if _is_of_cluster(past, query) and query["Metric"]["MetricName"] == "HsmKeysTokenOccupied":
+                if _is_query_for_cluster(past, query) and query["Metric"]["MetricName"] == "HsmKeysTokenOccupied":
                     for injected_at, seconds in self._backdated():
                         began = max(injected_at - seconds, request["StartTime"])
                         values.update(_backdated_values(values, began, injected_at, query["Period"]))
@@ -100,24 +104,24 @@ class PastMetrics:
 def _backdated_values(
     values: Mapping[float, float], began: float, injected_at: float, period: int
 ) -> dict[float, float]:
-    """The count that was measured when a fault was injected, for the time that the fault is to have lasted by then."""
+    """Extend the count that was measured at a fault's injection back to `began`, so the fault seems older."""
     measured_at = max((moment for moment in values if moment <= injected_at), default=None)
     if measured_at is None:
         return {}
     return dict.fromkeys(range(int(measured_at), int(began) - 1, -period), values[measured_at])
 
 
-def _is_of_cluster(past: PastCounts, query: Mapping[str, Any]) -> bool:
+def _is_query_for_cluster(past: PastCounts, query: Mapping[str, Any]) -> bool:
     metric = query["Metric"]
     dimension = {"Name": "ClusterId", "Value": past.cluster_id}
     return metric["Namespace"] == NAMESPACE and dimension in metric.get("Dimensions", ())
 
 
 def _past_values(past: PastCounts, query: Mapping[str, Any], start: int, end: float) -> Iterator[tuple[float, float]]:
-    """The value of each period that a query asks for, by its beginning."""
+    """Yield the start and the aggregated value of each past period that a query covers."""
     metric = query["Metric"]
     dimensions = {dimension["Name"]: dimension["Value"] for dimension in metric.get("Dimensions", ())}
-    if not _is_of_cluster(past, query) or query["Stat"] not in _STATISTICS:
+    if not _is_query_for_cluster(past, query) or query["Stat"] not in _STATISTICS:
         return
     hsm_ids = [hsm_id for hsm_id in past.hsm_ids if dimensions.get("HsmId") in (None, hsm_id)]
     by_period: defaultdict[float, list[float]] = defaultdict(list)

@@ -1,6 +1,7 @@
-"""The format of AWS requests, answers and errors.
+"""The requests, answers and errors that all of the lab's emulated AWS services work with.
 
-Service and region of a request come from its SigV4 credential scope. Signatures are not verified: a known access key id
+The lab's HTTP endpoint parses a request into a `Call`, and a service returns an `Answer` or raises `AwsError`. The
+service and region of a request come from its SigV4 credential scope. Signatures are not verified: a known access key id
 is enough.
 """
 
@@ -19,19 +20,19 @@ _SCOPE = re.compile(r"AWS4-HMAC-SHA256 Credential=([^/,\s]+)/\d{8}/([^/,\s]+)/([
 """Access key id, region and signing name in an Authorization header (IAM user guide, SigV4 request elements)."""
 
 _REST_XML = frozenset({"s3", "route53", "cloudfront"})
-"""Signing names of services whose errors are XML without their requests showing it."""
+"""The signing names of the services whose errors must be XML although their requests are not forms."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Call:
-    """One signed request."""
+    """One signed AWS request."""
 
     access_key_id: str
     region: str
     service: str
     """The signing name, such as `cloudhsm`, `sts` or `ec2`."""
     headers: Mapping[str, str]
-    """By lower-case name."""
+    """The HTTP headers, by lower-case name."""
     body: bytes
     method: str = "POST"
     path: str = "/"
@@ -49,7 +50,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """An answer to a request."""
+    """The HTTP response to a request."""
 
     body: bytes
     content_type: str
@@ -80,14 +81,14 @@ class AwsError(Exception):
 
 
 def not_implemented(what: str) -> AwsError:
-    """The error for something that the lab does not emulate; AWS clients do not retry after status 501."""
+    """Return the error for something that the lab does not emulate. AWS clients do not retry its status 501."""
     return AwsError("NotImplementedInLab", f"{what} is not emulated by the hsmctl lab.", 501)
 
 
 def signed_call(
     headers: Mapping[str, str], body: bytes, *, method: str = "POST", path: str = "/", query: str = ""
 ) -> Call | None:
-    """The parsed request, or None if its Authorization header has no SigV4 signature."""
+    """Parse a request; return None if its Authorization header has no SigV4 signature."""
     scope = _SCOPE.match(headers.get("authorization", ""))
     if scope is None:
         return None
@@ -105,13 +106,13 @@ def signed_call(
 
 
 def unsigned(headers: Mapping[str, str]) -> AwsError:
-    """The error for a request without a signature; the code depends on the protocol."""
+    """Return the error for a request without a signature. Its code depends on the protocol."""
     suffix = "" if _is_query(headers) else "Exception"
     return AwsError(f"MissingAuthenticationToken{suffix}", "Missing Authentication Token", 403)
 
 
 def unknown_key(call: Call) -> AwsError:
-    """The error for an unknown access key; the code depends on the service."""
+    """Return the error for an unknown access key. Its code depends on the service."""
     message = "The security token included in the request is invalid."
     if call.service == "ec2":
         return AwsError("AuthFailure", "AWS was not able to validate the provided access credentials", 401)
@@ -121,9 +122,9 @@ def unknown_key(call: Call) -> AwsError:
 
 
 def error_answer(error: AwsError, headers: Mapping[str, str], service: str = "") -> Answer:
-    """The answer for an error, in the format of the service."""
+    """Write an error as XML or JSON, whichever the request's protocol and service use."""
     if _is_query(headers) or service in _REST_XML:
-        text = _xml(error, service)
+        text = _error_xml(error, service)
         content_type = "text/xml"
     else:
         text = json.dumps({"__type": error.code, "Message": error.message})
@@ -137,12 +138,12 @@ def error_answer(error: AwsError, headers: Mapping[str, str], service: str = "")
 
 
 def _is_query(headers: Mapping[str, str]) -> bool:
-    """Whether the request uses the query protocol: a form, answered with XML."""
+    """Return whether a request uses the query protocol: a form that is answered with XML."""
     return headers.get("content-type", "").startswith("application/x-www-form-urlencoded")
 
 
-def _xml(error: AwsError, service: str) -> str:
-    """The error as XML; EC2 has its own format."""
+def _error_xml(error: AwsError, service: str) -> str:
+    """Write an error as XML. EC2 has its own format."""
     body = f"<Code>{escape(error.code)}</Code><Message>{escape(error.message)}</Message>"
     if service == "ec2":
         return f"<Response><Errors><Error>{body}</Error></Errors><RequestID>{uuid.uuid4()}</RequestID></Response>"

@@ -1,6 +1,8 @@
-"""Route AWS requests: to a service of the lab, to a handler for this operation, or to moto.
+"""Routes each request to the lab's emulated AWS to the code that answers it.
 
-Active faults are checked before each request, and its result is recorded for CloudTrail.
+A service that the lab emulates itself comes first. Next is a "gap": a handler for a single operation that the library
+moto lacks or gets wrong. moto gets the rest. A hook before each request applies the injected faults, and a hook after
+it records the result for CloudTrail.
 """
 
 from __future__ import annotations
@@ -21,10 +23,10 @@ Before = Callable[[str, str, str], None]
 
 
 class Rest(AwsService, Protocol):
-    """Answers all requests that the lab does not answer itself."""
+    """The fallback service (moto), which answers all requests that the lab does not answer itself."""
 
     def issued(self, access_key_id: str) -> bool:
-        """Whether it created this access key."""
+        """Return whether this service created the access key."""
         ...
 
 
@@ -49,14 +51,15 @@ class Router:
     gaps: Mapping[tuple[str, str], Gap] = field(default_factory=dict)
     """Handlers for single operations, by signing name and operation."""
     rest: Rest | None = None
+    """The fallback service. Without one, other requests are refused as not emulated."""
     before: Before = accept_all
     after: After = record_nothing
     asked: Counter[str] = field(default_factory=Counter)
-    """The number of requests, by signing name and operation."""
+    """The number of requests received so far, by `signing name:operation`."""
     _counting: threading.Lock = field(default_factory=threading.Lock, repr=False)
 
     def issued(self, call: Call) -> bool:
-        """Whether the access key of a request was created by an emulated service."""
+        """Return whether the access key of a request was created in the emulated IAM or STS."""
         return self.rest is not None and self.rest.issued(call.access_key_id)
 
     def answer(self, call: Call) -> Answer:
@@ -68,14 +71,14 @@ class Router:
         with self._counting:
             self.asked[f"{call.service}:{call.operation}"] += 1
         try:
-            answer = self._answered(call)
+            answer = self._dispatch(call)
         except AwsError as error:
             self.after(call, error)
             raise
         self.after(call, answer)
         return answer
 
-    def _answered(self, call: Call) -> Answer:
+    def _dispatch(self, call: Call) -> Answer:
         self.before(call.service, call.operation, call.region)
         if service := self.services.get(call.service):
             return service.answer(call)

@@ -1,4 +1,8 @@
-"""Assemble the emulated AWS: the lab's own CloudHSM, single operations of its own, and moto for everything else."""
+"""Factory functions with which the lab's daemon assembles the emulated AWS.
+
+A router combines the lab's own CloudHSM service, its handlers for single operations, and the library moto for
+everything else. moto is given the lab's network, metrics and audit logs before each request that needs them.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +32,13 @@ from hsmctl.lab.hsm.audit_log import AuditTrail
 
 _QUIET_SECONDS = 3.0
 """Seconds without a request after which moto is imported in advance."""
-_PATIENCE_SECONDS = 30.0
-"""How long to wait for such a pause; a client that polls would never leave one."""
+_MAX_WAIT_FOR_QUIET_SECONDS = 30.0
+"""How long to wait at most for a pause in the requests; a client that polls would never leave one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LabData:
-    """The parts of the lab whose data moto's services show."""
+    """The parts of the lab whose data is copied into moto's EC2, CloudWatch and CloudWatch Logs."""
 
     vpc: LabVpc
     cloudhsm: CloudHsm
@@ -45,7 +49,7 @@ class LabData:
 
 
 def create_moto(folder: LabFolder, access_key_id: str, sources: LabData, clock: Callable[[], float]) -> MotoService:
-    """The services answered by moto; `clock` gives seconds since the epoch."""
+    """Create the service that answers with moto. `clock` returns seconds since the epoch."""
     vpc = sources.vpc
     clusters = sources.cloudhsm.clusters
     return MotoService(
@@ -63,48 +67,59 @@ def create_moto(folder: LabFolder, access_key_id: str, sources: LabData, clock: 
 
 def create_router(
     cloudhsm: AwsService,
-    rest: MotoService,
+    moto: MotoService,
     account_id: str,
     access_key_id: str,
     before: Before = accept_all,
-    described: Mapping[tuple[str, str], Gap] = MappingProxyType({}),
+    extra_handlers: Mapping[tuple[str, str], Gap] = MappingProxyType({}),
     trail: EventHistory | None = None,
 ) -> Router:
-    """The router for all requests; `described` are further operations that the lab answers itself."""
-    handled = {**gaps(account_id, access_key_id, rest), **described}
+    """Create the router for all AWS requests.
+
+    Args:
+        before: Is called before each request, to apply the injected faults.
+        extra_handlers: Further operations that the lab answers itself, by signing name and operation.
+        trail: The CloudTrail event history that records each request; None records nothing.
+    """
+    handlers = {**gaps(account_id, access_key_id, moto), **extra_handlers}
     if trail is None:
-        return Router(services={"cloudhsm": cloudhsm}, gaps=handled, rest=rest, before=before)
-    handled["cloudtrail", "LookupEvents"] = trail.lookup
-    return Router(services={"cloudhsm": cloudhsm}, gaps=handled, rest=rest, before=before, after=trail.add)
+        return Router(services={"cloudhsm": cloudhsm}, gaps=handlers, rest=moto, before=before)
+    handlers["cloudtrail", "LookupEvents"] = trail.lookup
+    return Router(services={"cloudhsm": cloudhsm}, gaps=handlers, rest=moto, before=before, after=trail.add)
 
 
 def create_event_history(
-    folder: LabFolder, account_id: str, access_key_id: str, rest: MotoService, clock: Callable[[], float]
+    folder: LabFolder, account_id: str, access_key_id: str, moto: MotoService, clock: Callable[[], float]
 ) -> EventHistory:
-    """The lab's CloudTrail event history."""
-    who = partial(caller_arn, account_id, access_key_id, rest)
-    return EventHistory(folder.aws / "cloudtrail.jsonl", account_id, who, clock)
+    """Create the lab's CloudTrail event history."""
+    caller_arn_of = partial(caller_arn, account_id, access_key_id, moto)
+    return EventHistory(folder.aws / "cloudtrail.jsonl", account_id, caller_arn_of, clock)
 
 
-def import_moto_when_idle(rest: MotoService, last_call: Callable[[], float], stopping: threading.Event) -> None:
-    """Import moto in a separate thread after a pause without requests; `last_call` gives monotonic time.
+def import_moto_when_idle(moto: MotoService, last_call: Callable[[], float], stopping: threading.Event) -> None:
+    """Import moto in a background thread, once no request has arrived for a while.
 
-    It takes seconds and may never be needed, so it also waits for a free processor.
+    The import takes seconds and may never be needed, so it also waits for a free processor.
+
+    Args:
+        last_call: Returns the time of the last request, on the monotonic clock.
     """
 
     def run() -> None:
         began = time.monotonic()
         while not stopping.wait(_QUIET_SECONDS):
             now = time.monotonic()
-            if (now - last_call() >= _QUIET_SECONDS or now - began >= _PATIENCE_SECONDS) and _has_free_processor():
-                rest.warm_up()
+            if (
+                now - last_call() >= _QUIET_SECONDS or now - began >= _MAX_WAIT_FOR_QUIET_SECONDS
+            ) and _has_free_processor():
+                moto.warm_up()
                 return
 
     threading.Thread(target=run, name="warm-up", daemon=True).start()
 
 
 def _has_free_processor() -> bool:
-    """Whether each thread that wants to run has a processor, including this one, at several moments in a row."""
+    """Return whether the machine has no more runnable threads than processors, in five samples in a row."""
     for _ in range(5):
         time.sleep(0.02)
         runnable = Path("/proc/loadavg").read_text().split()[3].partition("/")[0]

@@ -1,4 +1,8 @@
-"""The bucket that every lab has for a team's shared state: private, and encrypted with AWS's KMS key for S3."""
+"""Creates the S3 bucket that every lab offers for trying out a team's shared hsmctl state (journal and locks).
+
+The bucket is private, and encrypted with AWS's KMS key for S3. It lives in moto, the library that emulates S3 for the
+lab; `MotoService` calls `create_state_bucket` before each S3 request.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,10 @@ BUCKET = "hsmctl-lab"
 
 
 def create_state_bucket(vpc: LabVpc, region: str) -> None:
-    """Create the bucket in moto before the first request to S3; `region` is empty while there is no request."""
+    """Create the bucket unless it exists.
+
+    An empty `region` means that moto is only being set up, and nothing is done.
+    """
     if not region:
         return
     from moto.s3.models import s3_backends

@@ -1,4 +1,8 @@
-"""GetCallerIdentity of the emulated Security Token Service, for the lab's own access key."""
+"""STS's GetCallerIdentity for the lab's own access key, which belongs to the IAM user `lab`.
+
+The library moto emulates the rest of STS. It does not know this key and takes seconds to load, so the lab answers this
+request itself.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ import uuid
 
 from hsmctl.lab.aws.protocol import Answer, Call
 
-_IDENTITY = """\
+_IDENTITY_XML = """\
 <GetCallerIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">
   <GetCallerIdentityResult>
     <Arn>arn:aws:iam::{account_id}:user/lab</Arn>
@@ -19,14 +23,14 @@ _IDENTITY = """\
 
 
 class Sts:
-    """Answers for one account."""
+    """Answers GetCallerIdentity for one account."""
 
     def __init__(self, account_id: str) -> None:
         self._account_id = account_id
 
     def answer(self, call: Call) -> Answer:
-        """The answer to GetCallerIdentity."""
-        body = _IDENTITY.format(
+        """Return the identity of the IAM user `lab`."""
+        body = _IDENTITY_XML.format(
             account_id=self._account_id, user_id=f"AIDA{call.access_key_id[4:]}", request_id=uuid.uuid4()
         )
         return Answer(body=body.encode(), content_type="text/xml")
