@@ -1,1 +1,5 @@
-"""Faults that can be injected into the lab."""
+"""The failures that `hsmctl lab fault inject` can cause in the lab, the local CloudHSM emulator.
+
+`fault.py` lists the kinds of fault, `injection.py` injects and clears them, and the other files implement their
+effects.
+"""

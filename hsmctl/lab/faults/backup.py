@@ -1,6 +1,10 @@
-"""Faults of backups: a key that is missing in the newest one, damage, and the daily backup at a chosen time.
+"""The lab's injectable backup faults: `backup-key-missing`, `backup-damaged` and the one-time event `backup-taken`.
 
-AWS lists a damaged backup as READY. What a restore of it does is not documented; here the HSM cannot be created.
+The fault injector calls `prepare` once, and `apply` whenever the fault is injected or cleared, or the lab restarts. A
+backup's "content" is the id of the folder that holds its keys, as SoftHSM object files.
+
+AWS lists a damaged backup as READY. What restoring it does is not documented; here the HSM cannot be created (see
+`effect.py`).
 """
 
 from __future__ import annotations
@@ -23,48 +27,49 @@ from hsmctl.lab.hsm.softhsm import object_files
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupFaults:
-    """Handler of the family BACKUP."""
+    """Injects and clears the faults of the family BACKUP."""
 
     lab: LabFolder
     active: ActiveFaults
     run: Run
+    """Runs a function on the records of the emulated CloudHSM API."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Find the newest backup, and the key's objects in it.
+        """Note the newest backup in the fault's `detail`, and the object files of the fault's key, if any.
 
-        Raises:
-            Conflict: there is no READY backup, or it does not have the key.
+        Raises Conflict if there is no READY backup, or it does not have the key.
         """
         if not fault.kind.lasts:
             return fault
-        content = self.run(_newest, {})["Content"]
-        objects = [] if fault.key is None else self._objects(content, fault.key)
+        content = self.run(_find_newest_backup, {})["Content"]
+        objects = [] if fault.key is None else self._find_object_files(content, fault.key)
         return replace(fault, detail={"content": content, "objects": objects})
 
     def apply(self, fault: Fault) -> None:
-        """Take the backups, or move the key's objects out of the backup or back into it."""
+        """Take the backups for `backup-taken`. Otherwise move the key's files out of the backup, or back in."""
         if not fault.kind.lasts:
             self.run(_back_up_all, {})
             return
         folder = self.lab.node(fault.detail["content"])
         for name in fault.detail["objects"]:
-            kept = folder.tokens / name
-            lost = folder.path / name.replace("/", "-")
-            source, target = (kept, lost) if fault in self.active.all() else (lost, kept)
+            token_path = folder.tokens / name
+            hidden_path = folder.path / name.replace("/", "-")
+            source, target = (token_path, hidden_path) if fault in self.active.all() else (hidden_path, token_path)
             if source.exists():
                 source.replace(target)
 
-    def _objects(self, content: str, label: str) -> list[str]:
+    def _find_object_files(self, content: str, label: str) -> list[str]:
+        """Return the backup's object files with this label, as `TOKEN/FILE`; raise Conflict if none has it."""
         folder = self.lab.node(content)
         names = [f"{token.name}/{name}" for token in folder.tokens.iterdir() for name in object_files(token)]
-        stored = {name: parse_complete((folder.tokens / name).read_bytes()) for name in names}
-        found = labelled(stored, label, bytes.fromhex(NodeRecord.read(folder).token_key))
-        if not found:
+        objects_by_name = {name: parse_complete((folder.tokens / name).read_bytes()) for name in names}
+        matches = labelled(objects_by_name, label, bytes.fromhex(NodeRecord.read(folder).token_key))
+        if not matches:
             raise Conflict(f"no key {label} in {content}", "no object has this label", "inject backup-taken first")
-        return sorted(found)
+        return sorted(matches)
 
 
-def _newest(context: ServiceContext, _: Members) -> Members:
+def _find_newest_backup(context: ServiceContext, _: Members) -> Members:
     ready = [backup for backup in context.region.backups.values() if backup.state is BackupState.READY]
     if not ready:
         raise Conflict("no backup", "none is READY", "inject backup-taken first")

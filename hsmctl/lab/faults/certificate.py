@@ -1,6 +1,8 @@
-"""Faults of an HSM's certificate: issued by an unknown CA, or expired.
+"""The lab's injectable faults of an HSM's TLS certificate: `certificate-wrong` (unknown CA) and `certificate-expired`.
 
-The false certificate is stored beside the right one, which is not changed. `cryptography` is imported on first use.
+The fault injector calls `prepare` once, and `apply` whenever the fault is injected or cleared, or the lab restarts. The
+invalid ("false") certificate is stored beside the real one, which is not changed. `cryptography` is imported on first
+use.
 """
 
 from __future__ import annotations
@@ -25,77 +27,90 @@ _DAY = timedelta(days=1)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateFaults:
-    """Handler of the family CERTIFICATE."""
+    """Injects and clears the faults of the family CERTIFICATE."""
 
     lab: LabFolder
     active: ActiveFaults
     certify: Callable[[str], None]
-    """Makes an HSM reload its certificates."""
+    """Makes the HSM with this id reload its certificates."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Create the false certificate and its key (PEM)."""
+        """Create the invalid certificate, and store it with its key in the fault's `detail`, as PEM."""
         folder = self.lab.node(str(fault.hsm))
         if not folder.certificate.exists():
             raise Conflict(f"{fault.hsm} has no certificate", "its cluster is not initialized", "hsmctl lab up")
-        made = _unknown_issuer(folder) if fault.name == "certificate-wrong" else self._expired(folder)
-        return replace(fault, detail={"pem": made})
+        pem = (
+            _create_untrusted_certificate(folder)
+            if fault.name == "certificate-wrong"
+            else self._create_expired_certificate(folder)
+        )
+        return replace(fault, detail={"pem": pem})
 
     def apply(self, fault: Fault) -> None:
-        """Make the HSM show the certificate of the newest active fault or, without one, the right certificate."""
+        """Make the HSM present the certificate of its newest active fault or, without one, the real one."""
         folder = self.lab.node(str(fault.hsm))
-        faults = [each for each in self.active.family(Family.CERTIFICATE) if each.hsm == fault.hsm]
+        faults = [
+            active_fault for active_fault in self.active.family(Family.CERTIFICATE) if active_fault.hsm == fault.hsm
+        ]
         if faults:
             write_private(folder.false_certificate, faults[-1].detail["pem"].encode())
         else:
             folder.false_certificate.unlink(missing_ok=True)
         self.certify(str(fault.hsm))
 
-    def _expired(self, folder: NodeFolder) -> str:
-        """The HSM's own key with a certificate of the customer CA that expired yesterday."""
+    def _create_expired_certificate(self, folder: NodeFolder) -> str:
+        """Return the HSM's own key with a certificate from the customer CA that expired yesterday (PEM)."""
         from cryptography import x509
 
         try:
-            passphrase, key = ((self.lab.ca / name).read_bytes() for name in ("passphrase", "customer-ca.key"))
+            passphrase, ca_key_pem = ((self.lab.ca / name).read_bytes() for name in ("passphrase", "customer-ca.key"))
         except FileNotFoundError as error:
             why = "the lab does not have the key of this cluster's customer CA"
             raise Conflict("cannot create an expired certificate", why, "use certificate-wrong") from error
-        shown = folder.certificate.read_bytes()
-        right = x509.load_pem_x509_certificate(shown)
-        return _issued(right, _key(shown), _key(key, passphrase), datetime.now(UTC) - _DAY)
+        hsm_pem = folder.certificate.read_bytes()
+        real_certificate = x509.load_pem_x509_certificate(hsm_pem)
+        return _issue_lookalike(
+            real_certificate,
+            _load_private_key(hsm_pem),
+            _load_private_key(ca_key_pem, passphrase),
+            datetime.now(UTC) - _DAY,
+        )
 
 
-def _unknown_issuer(folder: NodeFolder) -> str:
-    """A new key with a certificate that has the same names but another issuer key."""
+def _create_untrusted_certificate(folder: NodeFolder) -> str:
+    """Return a new key and a certificate with the real one's names, but signed by an unknown key (PEM)."""
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
 
-    own, stranger = (ec.generate_private_key(ec.SECP384R1()) for _ in range(2))
-    right = x509.load_pem_x509_certificate(folder.certificate.read_bytes())
-    return _issued(right, own, stranger, datetime.now(UTC) + 3652 * _DAY)
+    subject_key, issuer_key = (ec.generate_private_key(ec.SECP384R1()) for _ in range(2))
+    real_certificate = x509.load_pem_x509_certificate(folder.certificate.read_bytes())
+    return _issue_lookalike(real_certificate, subject_key, issuer_key, datetime.now(UTC) + 3652 * _DAY)
 
 
-def _issued(right: x509.Certificate, own: _Key, issuer: _Key, end: datetime) -> str:
-    """A key and its certificate with the names of the right one, signed by `issuer` (PEM)."""
+def _issue_lookalike(
+    real_certificate: x509.Certificate, subject_key: _Key, issuer_key: _Key, not_after: datetime
+) -> str:
+    """Return `subject_key` and a certificate for it with the real certificate's subject and issuer names (PEM)."""
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
 
     certificate = (
         x509.CertificateBuilder()
-        .subject_name(right.subject)
-        .issuer_name(right.issuer)
-        .public_key(own.public_key())
+        .subject_name(real_certificate.subject)
+        .issuer_name(real_certificate.issuer)
+        .public_key(subject_key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(end - 3652 * _DAY)
-        .not_valid_after(end)
-        .sign(issuer, hashes.SHA384())
+        .not_valid_before(not_after - 3652 * _DAY)
+        .not_valid_after(not_after)
+        .sign(issuer_key, hashes.SHA384())
     )
     pem = serialization.Encoding.PEM
     pkcs8 = serialization.PrivateFormat.PKCS8
-    private = own.private_bytes(pem, pkcs8, serialization.NoEncryption())
-    return (private + certificate.public_bytes(pem)).decode()
+    key_pem = subject_key.private_bytes(pem, pkcs8, serialization.NoEncryption())
+    return (key_pem + certificate.public_bytes(pem)).decode()
 
 
-def _key(pem: bytes, passphrase: bytes | None = None) -> _Key:
+def _load_private_key(pem: bytes, passphrase: bytes | None = None) -> _Key:
     """Load a private key; the lab's certificates have RSA or EC keys."""
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.hazmat.primitives.serialization import load_pem_private_key

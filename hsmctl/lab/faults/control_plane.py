@@ -1,6 +1,9 @@
-"""Faults of AWS services: throttling, internal errors, delays, a region that is down, denied access, a false CSR.
+"""The effects of injected faults on the lab's emulated AWS APIs.
 
-Active faults are checked before each request. Errors have the codes that AWS uses in each protocol.
+These are throttling, internal errors, delays, a region that is down, denied access, a swapped CSR, and late or
+incomplete metrics and logs. Nothing is changed when such a fault is injected; instead, the code here looks up the
+active faults for each request. Errors have the codes that AWS uses in each protocol, and services are identified by
+their SigV4 signing name.
 """
 
 from __future__ import annotations
@@ -15,29 +18,30 @@ from hsmctl.lab.aws.metric_sampler import Distortion
 from hsmctl.lab.aws.protocol import Answer, AwsError, AwsService, Call
 from hsmctl.lab.faults.fault import ActiveFaults, Family
 
-_THROTTLING: Mapping[str, str] = {"ec2": "RequestLimitExceeded"}
-"""EC2's code (EC2 API reference, error codes); others use ThrottlingException or, in XML, Throttling."""
-_DENIED: Mapping[str, str] = {
+_THROTTLING_CODES: Mapping[str, str] = {"ec2": "RequestLimitExceeded"}
+"""EC2's own throttling code (EC2 API reference, error codes). Other services use ThrottlingException or, in XML,
+Throttling."""
+_DENIED_SERVICES: Mapping[str, str] = {
     "kms-denied": "kms",
     "metrics-denied": "monitoring",
     "trail-denied": "cloudtrail",
     "logs-denied": "logs",
 }
-"""The signing name of the service to which a fault denies access."""
+"""For each fault that denies access, the signing name of the service."""
 _XML_SERVICES = frozenset({"sts", "iam", "monitoring", "s3"})
 
 
 class AwsFaults:
     """Applies the active faults to each AWS request."""
 
-    def __init__(self, active: ActiveFaults, home: str, sleep: Callable[[float], None] = time.sleep) -> None:
-        """Prepare the faults; `home` is the region that is down or denied if a fault names none."""
+    def __init__(self, active: ActiveFaults, home_region: str, sleep: Callable[[float], None] = time.sleep) -> None:
+        """Use the lab's region `home_region` for `region-down` and `region-denied` if they name none."""
         self._active = active
-        self._home = home
+        self._home_region = home_region
         self._sleep = sleep
 
     def before(self, service: str, operation: str, region: str) -> None:
-        """Check the active faults before a request, and delay it if one says so."""
+        """Delay a request, or refuse it with AwsError, as the active faults require."""
         for fault in self._active.family(Family.CLOUD):
             match fault.name:
                 case "cloud-slow":
@@ -46,19 +50,21 @@ class AwsFaults:
                     raise _throttling_error(service, operation)
                 case "cloud-failing":
                     raise AwsError("InternalFailure", f"{operation} failed: an internal error has occurred.", 500)
-                case name if _DENIED.get(name) == service:
-                    raise _denial(service, f"{operation} because no policy allows it")
-                case "region-denied" if region == (fault.region or self._home):
+                case name if _DENIED_SERVICES.get(name) == service:
+                    raise _access_denied_error(service, f"{operation} because no policy allows it")
+                case "region-denied" if region == (fault.region or self._home_region):
                     if service not in ("iam", "sts") and operation != "DescribeRegions":  # as Control Tower exempts
-                        raise _denial(service, f"{operation} with an explicit deny in a service control policy")
+                        raise _access_denied_error(
+                            service, f"{operation} with an explicit deny in a service control policy"
+                        )
                 case "s3-down" if service == "s3":
                     raise AwsError("ServiceUnavailable", "Service is unable to handle request.", 503)
-                case "region-down" if region == (fault.region or self._home):
+                case "region-down" if region == (fault.region or self._home_region):
                     raise AwsError("ServiceUnavailable", f"The service is unavailable in {region}.", 503)
 
 
 class TamperedService:
-    """CloudHSMv2 whose answers have a false CSR or are late, as if something happened to them on the way."""
+    """Wraps the emulated CloudHSM API to alter its answers: `csr-swapped` and `create-late`."""
 
     def __init__(self, service: AwsService, active: ActiveFaults, sleep: Callable[[float], None] = time.sleep) -> None:
         self._service = service
@@ -66,31 +72,30 @@ class TamperedService:
         self._sleep = sleep
 
     def answer(self, call: Call) -> Answer:
-        """Answer a request as the active faults say.
+        """Pass a request on, then swap the CSR in the answer or delay the answer if a fault says so.
 
-        Raises:
-            AwsError: the request is refused.
+        Raises AwsError if the request is refused.
         """
-        given = self._service.answer(call)
-        body = given.body
+        real_answer = self._service.answer(call)
+        body = real_answer.body
         for fault in self._active.of("csr-swapped"):
-            shown, false = (json.dumps(fault.detail[name])[1:-1].encode() for name in ("true", "false"))
-            body = body.replace(shown, false)
+            real_csr, false_csr = (json.dumps(fault.detail[name])[1:-1].encode() for name in ("true", "false"))
+            body = body.replace(real_csr, false_csr)
         if call.operation in ("CreateCluster", "CreateHsm"):
             self._sleep(sum(fault.seconds or 0 for fault in self._active.of("create-late")))
-        return replace(given, body=body)
+        return replace(real_answer, body=body)
 
 
-def _denial(service: str, what: str) -> AwsError:
+def _access_denied_error(service: str, action_and_reason: str) -> AwsError:
     code = "AccessDenied" if service in _XML_SERVICES else "AccessDeniedException"
     if service == "ec2":
         code = "UnauthorizedOperation"
-    return AwsError(code, f"User is not authorized to perform: {what}", 400)
+    return AwsError(code, f"User is not authorized to perform: {action_and_reason}", 400)
 
 
 def _throttling_error(service: str, operation: str) -> AwsError:
-    if service in _THROTTLING:
-        return AwsError(_THROTTLING[service], "Request limit exceeded.", 503)
+    if service in _THROTTLING_CODES:
+        return AwsError(_THROTTLING_CODES[service], "Request limit exceeded.", 503)
     code = "Throttling" if service in _XML_SERVICES else "ThrottlingException"
     return AwsError(code, f"Rate exceeded for {operation}.", 400)
 

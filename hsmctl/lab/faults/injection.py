@@ -1,4 +1,9 @@
-"""Inject and clear faults, also automatically after a time, and apply them again after a restart of the lab."""
+"""Injects and clears faults: the failures that `hsmctl lab fault` causes on purpose in the emulator.
+
+The lab's daemon has one `FaultInjector`. It updates the stored list of active faults, and then lets the `Handler` of
+the fault's family bring the lab in line with that list. It also clears ("heals") faults after their time, and applies
+the active faults again after a restart.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +24,9 @@ class Handler(Protocol):
     """Applies the active faults of one family to the lab."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Add the data that is needed to apply and clear the fault.
+        """Return the fault with the data that is needed to apply and clear it. Called once, before injection.
 
-        Raises:
-            HsmctlError: the fault is not possible in the current state.
+        Raises HsmctlError if the fault is not possible in the current state.
         """
         ...
 
@@ -42,9 +46,9 @@ class FaultInjector:
     active: ActiveFaults
     handlers: Mapping[Family, Handler]
     clock: Callable[[], float]
-    """Seconds since the epoch."""
+    """Returns seconds since the epoch."""
     exists: Callable[[str], object]
-    """Raises Conflict if no HSM has this id."""
+    """Takes an HSM's id, and raises Conflict if there is no such HSM."""
     _lock: threading.RLock = field(default_factory=threading.RLock)
 
     def inject(self, new_fault: Fault, heal: float | None) -> Fault:
@@ -72,7 +76,7 @@ class FaultInjector:
                 with suppress(HsmctlError):
                     handler.apply(fault)  # undo it where it was already applied
                 raise
-        _log.info("fault %s injected: %s", fault.fault_id, _words(fault))
+        _log.info("fault %s injected: %s", fault.fault_id, _format_for_log(fault))
         return fault
 
     def clear(self, fault_id: str | None) -> tuple[Fault, ...]:
@@ -84,7 +88,7 @@ class FaultInjector:
         """
         with self._lock:
             faults = self.active.all() if fault_id is None else (self.active.get(fault_id),)
-            cleared = tuple(sorted(faults, key=lambda fault: _ORDER.index(fault.kind.family)))
+            cleared = tuple(sorted(faults, key=lambda fault: _CLEARING_ORDER.index(fault.kind.family)))
             for fault in cleared:
                 self._clear(fault)
             return cleared
@@ -115,14 +119,14 @@ class FaultInjector:
         except HsmctlError:
             self.active.put(fault)
             raise
-        _log.info("fault %s cleared: %s", fault.fault_id, _words(fault))
+        _log.info("fault %s cleared: %s", fault.fault_id, _format_for_log(fault))
 
 
-_ORDER = (Family.PROCESS, *(family for family in Family if family is not Family.PROCESS))
+_CLEARING_ORDER = (Family.PROCESS, *(family for family in Family if family is not Family.PROCESS))
 """The order of clearing: processes first, because a stopped or frozen HSM cannot be changed."""
 
 
-def _words(fault: Fault) -> str:
-    """A fault in the format of the log."""
-    about = {parameter: getattr(fault, parameter) for parameter in Parameter}
-    return " ".join([fault.name, *(f"{name}={value}" for name, value in about.items() if value is not None)])
+def _format_for_log(fault: Fault) -> str:
+    """Return a fault's name and parameters as one line."""
+    parameters = {parameter: getattr(fault, parameter) for parameter in Parameter}
+    return " ".join([fault.name, *(f"{name}={value}" for name, value in parameters.items() if value is not None)])

@@ -1,4 +1,8 @@
-"""DescribeNetworkInterfaces as EC2 answers it in an account with very many interfaces."""
+"""The lab's injectable fault `interfaces-many`: EC2 behaves as in an account with very many network interfaces.
+
+There, DescribeNetworkInterfaces refuses an unpaginated request unless it has a filter that EC2 has an index for.
+`ManyInterfaces` wraps the lab's normal handler of that operation.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ _INDEXED_FILTERS = frozenset(
         "vpc-id",
     }
 )
-"""The filters with which a request needs no pages (EC2 API reference, DescribeNetworkInterfaces)."""
+"""The filters with which a request needs no pagination (EC2 API reference, DescribeNetworkInterfaces)."""
 
 
 class ManyInterfaces:
@@ -33,10 +37,9 @@ class ManyInterfaces:
         self._model = Ec2Model()
 
     def answer(self, call: Call) -> Answer:
-        """Answer a search through all interfaces only in pages, of which the first is empty.
+        """Answer a request. Under the fault, one without an indexed filter gets an empty first page.
 
-        Raises:
-            AwsError: the request has neither a page size nor an indexed filter. AWS's code is UNCONFIRMED.
+        Raises AwsError if such a request has no page size. AWS's error code is UNCONFIRMED.
         """
         form = dict(parse_form(call.body))
         is_indexed = not _INDEXED_FILTERS.isdisjoint(parse_request(form).filters)

@@ -1,8 +1,11 @@
-"""Faults of keys: changes to stored objects that are not reported to the other HSMs.
+"""The lab's injectable key faults, which make one HSM's keys differ from those of the others.
 
-The original objects are kept in the HSM's folder `held`. Replication changes only these, and the token gets them with
-all active faults applied, oldest first. So faults can be combined and cleared in any order. Clones get the originals,
+A fault edits or deletes SoftHSM's object files directly, so the change is not replicated. The original objects are kept
+in the HSM's folder `held`. Replication leaves the altered files alone, and each is rebuilt from its original with all
+active faults applied, oldest first. So faults can be combined, and cleared in any order. A new HSM gets the originals,
 except under the fault `clone-source`.
+
+`token_key` is the key with which SoftHSM encrypts the attributes in its object files.
 """
 
 from __future__ import annotations
@@ -38,20 +41,25 @@ _FALSE = b"\0"
 
 
 def edits(name: str, objects: Mapping[str, StoredObject], token_key: bytes) -> dict[str, Edit]:
-    """The changes that a fault makes to the objects of a key, by object name."""
-    found: dict[str, Edit] = {}
+    """Return the changes that the fault `name` makes to the objects of a key, by object name.
+
+    Raises Conflict if the fault does not apply to this type of object.
+    """
+    edits_by_object: dict[str, Edit] = {}
     if name in ("key-missing", "key-sole"):
-        found = dict.fromkeys(objects)
+        edits_by_object = dict.fromkeys(objects)
     elif name == "key-different":
-        for each, values in new_values(objects, token_key).items():
-            found[each] = stored_values(objects[each], values, token_key)
+        for object_name, values in new_values(objects, token_key).items():
+            edits_by_object[object_name] = stored_values(objects[object_name], values, token_key)
     else:
-        for each, stored in objects.items():
+        for object_name, stored in objects.items():
             if (extractable := stored.boolean(CKA_EXTRACTABLE)) is not None:
-                found[each] = {CKA_EXTRACTABLE: Attribute(Kind.BOOLEAN, _FALSE if extractable else _TRUE)}
-    if not found:
+                edits_by_object[object_name] = {
+                    CKA_EXTRACTABLE: Attribute(Kind.BOOLEAN, _FALSE if extractable else _TRUE)
+                }
+    if not edits_by_object:
         raise Conflict(f"cannot inject {name}", "it does not apply to this type of object", "choose another key")
-    return found
+    return edits_by_object
 
 
 def edited(stored: StoredObject | None, edit: Edit) -> StoredObject | None:
@@ -62,31 +70,33 @@ def edited(stored: StoredObject | None, edit: Edit) -> StoredObject | None:
 
 
 def labelled(objects: Mapping[str, StoredObject], label: str, token_key: bytes) -> dict[str, StoredObject]:
-    """The objects with this label."""
-    wanted = label.encode(errors="surrogateescape")
-    return {name: stored for name, stored in objects.items() if decrypted(stored, CKA_LABEL, token_key) == wanted}
+    """Return the objects whose CKA_LABEL is `label`."""
+    encoded_label = label.encode(errors="surrogateescape")
+    return {
+        name: stored for name, stored in objects.items() if decrypted(stored, CKA_LABEL, token_key) == encoded_label
+    }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyFaults:
-    """Handler of the family KEYS."""
+    """Injects and clears the faults of the family KEYS."""
 
     lab: LabFolder
     active: ActiveFaults
     siblings: Callable[[str], Sequence[str]]
-    """The other HSMs in the cluster of an HSM."""
+    """Takes an HSM's id, and returns the ids of the other HSMs in its cluster."""
     replicator: Replicator
     """Runs the changes, so that no replication happens at the same time."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Determine the changes by HSM and object file."""
+        """Store the fault's changes in its `detail`, by HSM and object file. Nothing is changed yet."""
         hsm = str(fault.hsm)
         key = str(fault.key)
-        if not self._found(hsm, key)[0]:
+        if not self._find_original_objects(hsm, key)[0]:
             raise Conflict(f"no key {key} on {hsm}", "no object has this label", "hsmctl --lab key list")
         targets = self.siblings(hsm) if fault.name == "key-sole" else [hsm]
-        holders = [target for target in targets if self._found(target, key)[0]]
-        edits_by_hsm = {holder: edits(fault.name, *self._found(holder, key)) for holder in holders}
+        holders = [target for target in targets if self._find_original_objects(target, key)[0]]
+        edits_by_hsm = {holder: edits(fault.name, *self._find_original_objects(holder, key)) for holder in holders}
         if not edits_by_hsm:
             raise Conflict(
                 f"{hsm} already has the only copy", "no other HSM has one", "hsmctl --lab sync check --via lab-node"
@@ -94,55 +104,60 @@ class KeyFaults:
         return replace(fault, detail={"edits": {holder: _to_json(edit) for holder, edit in edits_by_hsm.items()}})
 
     def apply(self, fault: Fault) -> None:
-        """Apply the active faults to the folders that this fault affects.
+        """Bring the object files of the HSMs that this fault affects in line with the active faults.
 
-        Raises:
-            Unreachable: a frozen HSM has its folder locked.
+        Raises Unreachable if a frozen HSM has its folder locked.
         """
         for hsm in fault.detail["edits"]:
-            self.replicator.in_order(partial(self._settle, hsm)).result()
+            self.replicator.in_order(partial(self._rebuild_objects, hsm)).result()
 
     def inherit(self, origin: str, clone: str) -> None:
-        """Give a new HSM the key faults of the HSM that it was cloned from; must run in the order of replication."""
+        """Give a new HSM the key faults of the HSM it was cloned from. Must run inside `Replicator.in_order`."""
         for fault in self.active.family(Family.KEYS):
             edits_by_hsm = fault.detail["edits"]
             if origin in edits_by_hsm:
                 self.active.put(replace(fault, detail={"edits": {**edits_by_hsm, clone: edits_by_hsm[origin]}}))
-        self._settle(clone)
+        self._rebuild_objects(clone)
 
-    def _found(self, hsm: str, label: str) -> tuple[dict[str, StoredObject], bytes]:
-        """The original objects of a key on an HSM, and the token key."""
+    def _find_original_objects(self, hsm: str, label: str) -> tuple[dict[str, StoredObject], bytes]:
+        """Return the objects with this label on an HSM, as they are without faults, and the HSM's token key."""
         folder = self.lab.node(hsm)
         token_key = bytes.fromhex(NodeRecord.read(folder).token_key)
-        return labelled(dict(_without_faults(folder)), label, token_key), token_key
+        return labelled(dict(_read_original_objects(folder)), label, token_key), token_key
 
-    def _settle(self, hsm: str) -> None:
+    def _rebuild_objects(self, hsm: str) -> None:
+        """Rewrite each affected object of an HSM from its original, with the active faults' edits.
+
+        The original is saved before the first edit, and dropped when no fault affects the object any more.
+        """
         folder = self.lab.node(hsm)
-        wanted = self._edits(hsm)
-        kept = {str(path.relative_to(folder.held)) for path in folder.held.glob("*/*.object")}
-        for path in sorted(kept | wanted.keys()):
-            held = folder.held / path
+        edits_by_path = self._active_edits(hsm)
+        saved_paths = {str(path.relative_to(folder.held)) for path in folder.held.glob("*/*.object")}
+        for path in sorted(saved_paths | edits_by_path.keys()):
+            original_path = folder.held / path
             token = folder.tokens / Path(path).parent
-            if not held.exists():
-                write_private(held, (folder.tokens / path).read_bytes() if (folder.tokens / path).exists() else b"")
-            stored = _whole(held)
-            for edit in wanted.get(path, ()):
+            if not original_path.exists():
+                write_private(
+                    original_path, (folder.tokens / path).read_bytes() if (folder.tokens / path).exists() else b""
+                )
+            stored = _read_complete_object(original_path)
+            for edit in edits_by_path.get(path, ()):
                 stored = edited(stored, edit)
-            _put(token, held.name, stored)
-            if path not in wanted:
-                held.unlink()
+            _write_or_remove_object(token, original_path.name, stored)
+            if path not in edits_by_path:
+                original_path.unlink()
 
-    def _edits(self, hsm: str) -> dict[str, list[Edit]]:
-        """The changes by all active faults to each object file of an HSM, oldest first."""
-        found: dict[str, list[Edit]] = {}
+    def _active_edits(self, hsm: str) -> dict[str, list[Edit]]:
+        """Return the changes of all active faults to each object file of an HSM, oldest first."""
+        edits_by_path: dict[str, list[Edit]] = {}
         for fault in self.active.family(Family.KEYS):
             for path, edit in _from_json(fault.detail["edits"].get(hsm, {})).items():
-                found.setdefault(path, []).append(edit)
-        return found
+                edits_by_path.setdefault(path, []).append(edit)
+        return edits_by_path
 
 
-def _put(token: Path, name: str, stored: StoredObject | None) -> None:
-    """Write an object to a token, or remove it if None."""
+def _write_or_remove_object(token: Path, name: str, stored: StoredObject | None) -> None:
+    """Write an object to a token's folder, or remove it if `stored` is None."""
     try:
         if stored is None:
             remove_object(token, name)
@@ -154,34 +169,37 @@ def _put(token: Path, name: str, stored: StoredObject | None) -> None:
         raise Unreachable(f"{token.parent.parent.name} was not changed", why, "clear node-frozen first") from error
 
 
-def _without_faults(folder: NodeFolder) -> Iterator[tuple[str, StoredObject]]:
-    """The originals of all complete objects of an HSM, by token and name."""
+def _read_original_objects(folder: NodeFolder) -> Iterator[tuple[str, StoredObject]]:
+    """Yield `TOKEN/FILE` and the object for each complete object of an HSM, as it is without faults."""
     for token in sorted(path for path in folder.tokens.iterdir() if path.is_dir()):
-        held = folder.held / token.name
-        names = {*object_files(token), *(object_files(held) if held.exists() else ())}
+        originals_folder = folder.held / token.name
+        names = {*object_files(token), *(object_files(originals_folder) if originals_folder.exists() else ())}
         for name in sorted(names):
-            if stored := _whole(held / name if (held / name).exists() else token / name):
+            if stored := _read_complete_object(
+                originals_folder / name if (originals_folder / name).exists() else token / name
+            ):
                 yield f"{token.name}/{name}", stored
 
 
-def _whole(path: Path) -> StoredObject | None:
+def _read_complete_object(path: Path) -> StoredObject | None:
+    """Return the object in a file; None if the file is missing or incomplete."""
     try:
         return parse_complete(path.read_bytes())
     except (FileNotFoundError, IncompleteObject):
         return None
 
 
-def _to_json(found: Mapping[str, Edit]) -> dict[str, object]:
-    return {name: None if edit is None else _edit_to_json(edit) for name, edit in found.items()}
+def _to_json(edits_by_object: Mapping[str, Edit]) -> dict[str, object]:
+    return {name: None if edit is None else _edit_to_json(edit) for name, edit in edits_by_object.items()}
 
 
 def _edit_to_json(edit: Mapping[int, Attribute]) -> dict[str, tuple[int, str]]:
     return {str(number): (kind, value.hex()) for number, (kind, value) in edit.items()}
 
 
-def _from_json(kept: Mapping[str, Mapping[str, tuple[int, str]] | None]) -> dict[str, Edit]:
-    return {name: None if edit is None else _edit_from_json(edit) for name, edit in kept.items()}
+def _from_json(stored_edits: Mapping[str, Mapping[str, tuple[int, str]] | None]) -> dict[str, Edit]:
+    return {name: None if edit is None else _edit_from_json(edit) for name, edit in stored_edits.items()}
 
 
-def _edit_from_json(kept: Mapping[str, tuple[int, str]]) -> dict[int, Attribute]:
-    return {int(number): Attribute(Kind(kind), bytes.fromhex(value)) for number, (kind, value) in kept.items()}
+def _edit_from_json(stored_edit: Mapping[str, tuple[int, str]]) -> dict[int, Attribute]:
+    return {int(number): Attribute(Kind(kind), bytes.fromhex(value)) for number, (kind, value) in stored_edit.items()}

@@ -1,7 +1,8 @@
-"""Faults of policies: another quorum value, missing trust anchors, or enforced client certificates on some HSMs.
+"""The lab's injectable faults of HSM policies: a different quorum value, missing mTLS trust anchors, enforced mTLS.
 
-Clearing restores the previous policies, unless they were changed in the meantime. `cryptography` is imported on first
-use.
+The one-time event `quorum-expired` is handled here too. The fault injector calls `prepare` once, and `apply` whenever
+the fault is injected or cleared, or the lab restarts. Clearing restores the previous policies, unless they were changed
+in the meantime. `cryptography` is imported on first use.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.policy import Enforcement, Policies, PolicyAnchor, policies_from
 
 Put = Callable[[str, Policies], None]
-"""Replaces the policies of an HSM."""
+"""Replaces the policies of the HSM with this id."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PolicyFaults:
-    """Handler of the family POLICIES."""
+    """Injects and clears the faults of the family POLICIES."""
 
     lab: LabFolder
     active: ActiveFaults
@@ -28,43 +29,48 @@ class PolicyFaults:
     expire: Callable[[], None]
     """Expires all open quorum tokens."""
     hsms: Callable[[], Sequence[str]]
+    """Returns the ids of all HSMs of the lab."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Determine the policies of each HSM before and after the fault."""
+        """Store each affected HSM's policies before and after the fault in the fault's `detail`.
+
+        Raises Conflict if one of the HSMs already has a policy fault, or the fault would change nothing.
+        """
         if not fault.kind.lasts:
             return fault
         hsms = [fault.hsm] if fault.hsm else list(self.hsms())
-        for other in self.active.family(Family.POLICIES):
-            if set(other.hsms) & set(hsms):
-                what = f"{other.hsms[0]} already has a policy fault"
-                raise Conflict(what, f"{other.name} is active", f"hsmctl lab fault clear {other.fault_id}")
-        edits = {hsm: self._edit(fault, Policies.read(self.lab.node(hsm).policies)) for hsm in hsms}
+        for active_fault in self.active.family(Family.POLICIES):
+            if set(active_fault.hsms) & set(hsms):
+                what = f"{active_fault.hsms[0]} already has a policy fault"
+                raise Conflict(
+                    what, f"{active_fault.name} is active", f"hsmctl lab fault clear {active_fault.fault_id}"
+                )
+        edits = {hsm: self._compute_edit(fault, Policies.read(self.lab.node(hsm).policies)) for hsm in hsms}
         return replace(fault, detail={"edits": edits})
 
     def apply(self, fault: Fault) -> None:
-        """Change or restore the policies, except those changed by others in the meantime.
+        """Change the policies if the fault is active, or else restore them. Skip any that someone else changed.
 
-        Raises:
-            Unreachable: an HSM does not answer.
+        Raises Unreachable if an HSM does not answer.
         """
         if not fault.kind.lasts:
             self.expire()
             return
-        inside = any(each.fault_id == fault.fault_id for each in self.active.all())
+        is_active = any(active_fault.fault_id == fault.fault_id for active_fault in self.active.all())
         for hsm, edit in fault.detail["edits"].items():
             before, after = (policies_from(edit[name]) for name in ("before", "after"))
-            have, want = (before, after) if inside else (after, before)
-            if Policies.read(self.lab.node(hsm).policies) == have:
-                self.put(hsm, want)
+            expected_policies, new_policies = (before, after) if is_active else (after, before)
+            if Policies.read(self.lab.node(hsm).policies) == expected_policies:
+                self.put(hsm, new_policies)
 
-    def _edit(self, fault: Fault, before: Policies) -> Mapping[str, object]:
+    def _compute_edit(self, fault: Fault, before: Policies) -> Mapping[str, object]:
         after = _EDITS[fault.name](before)
         if after == before:
             raise Conflict(f"cannot inject {fault.name}", "it would change nothing", "choose another fault")
         return {"before": asdict(before), "after": asdict(after)}
 
 
-def _other_value(before: Policies) -> Policies:
+def _with_other_quorum_value(before: Policies) -> Policies:
     return replace(before, quorum={**before.quorum, "user": 2 if before.quorum["user"] != 2 else 3})
 
 
@@ -72,18 +78,18 @@ def _without_anchors(before: Policies) -> Policies:
     return replace(before, anchors=())
 
 
-def _demanding(before: Policies) -> Policies:
-    """Client certificates are required; without own trust anchors, an unknown CA is added, so no client has one."""
+def _with_mtls_enforced(before: Policies) -> Policies:
+    """Require client certificates. An HSM without trust anchors gets an unrelated CA, which no client has used."""
     from hsmctl.lab.hsm.provision import outer_certificate
 
     pem = outer_certificate("lab", "nobody").decode()
-    stranger = pem[pem.index("-----BEGIN CERTIFICATE") :]
-    anchors = before.anchors or (PolicyAnchor(1, stranger),)
+    unrelated_certificate = pem[pem.index("-----BEGIN CERTIFICATE") :]
+    anchors = before.anchors or (PolicyAnchor(1, unrelated_certificate),)
     return replace(before, anchors=anchors, enforcement=Enforcement.CLUSTER)
 
 
 _EDITS: Mapping[str, Callable[[Policies], Policies]] = {
-    "quorum-value": _other_value,
+    "quorum-value": _with_other_quorum_value,
     "anchor-missing": _without_anchors,
-    "mtls-demanded": _demanding,
+    "mtls-demanded": _with_mtls_enforced,
 }

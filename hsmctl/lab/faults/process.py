@@ -1,7 +1,8 @@
-"""Faults of HSM processes, of replication, and of AWS services.
+"""The handlers of the lab's injectable faults of HSM processes, of replication, and of AWS services.
 
-Their lasting effects are looked up where they matter (see `effect` and `control_plane`); these handlers apply a change
-at once.
+The fault injector calls `prepare` once, and `apply` whenever a fault is injected or cleared, or the lab restarts. These
+handlers do only what must happen at that moment, such as killing a process. The lasting effects are looked up where
+they matter (see `effect.py` and `control_plane.py`).
 """
 
 from __future__ import annotations
@@ -19,14 +20,15 @@ _START_SECONDS = 60.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessFaults:
-    """Handler of the family PROCESS."""
+    """Injects and clears the faults of the family PROCESS, whose names begin with `node-`."""
 
     active: ActiveFaults
     effects: Effects
     fleet: Fleet
+    """The manager of the HSM processes."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Nothing to prepare."""
+        """Return the fault unchanged."""
         return fault
 
     def apply(self, fault: Fault) -> None:
@@ -46,12 +48,12 @@ class ProcessFaults:
 
 @dataclass(frozen=True, slots=True)
 class ReplicationFaults:
-    """Handler of the family REPLICATION."""
+    """Injects and clears the faults of the family REPLICATION."""
 
     replicator: Replicator
 
     def prepare(self, fault: Fault) -> Fault:
-        """Nothing to prepare."""
+        """Return the fault unchanged."""
         return fault
 
     def apply(self, fault: Fault) -> None:  # noqa: ARG002 - the protocol's signature
@@ -60,11 +62,11 @@ class ReplicationFaults:
 
 
 class CloudFaults:
-    """Handler of the family CLOUD."""
+    """The handler of the family CLOUD, the faults of AWS's APIs."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Nothing to prepare."""
+        """Return the fault unchanged."""
         return fault
 
     def apply(self, fault: Fault) -> None:
-        """Nothing to do: each AWS call looks up the active faults."""
+        """Do nothing, because each AWS request looks up the active faults."""

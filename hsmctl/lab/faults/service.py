@@ -1,6 +1,8 @@
-"""Faults of the CloudHSMv2 service: HSMs that are replaced, DEGRADED or never ACTIVE, and a false CSR.
+"""The lab's injectable faults of the CloudHSM service: a replaced, DEGRADED or never ACTIVE HSM, and a swapped CSR.
 
-Each fault is an operation on the records of the emulated service.
+The fault injector calls `prepare` once, and `apply` whenever a fault is injected or cleared, or the lab restarts. Both
+work on the records of the emulated CloudHSM API, through functions that have the signature of its operations.
+`hsm-stuck` and `hsm-failed` need no change here; `effect.py` looks them up when an HSM is created.
 """
 
 from __future__ import annotations
@@ -20,25 +22,24 @@ from hsmctl.lab.hsm_processes import HsmPlace
 Run = Callable[[Operation, Members], Members]
 """Runs an operation of the emulated service in the lab's region."""
 ReplaceHsm = Callable[[str, HsmPlace], None]
-"""Replaces an HSM with a new one that gets its contents."""
+"""Replaces the process of the HSM with this id by a new one, which gets its users and keys."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceFaults:
-    """Handler of the family SERVICE."""
+    """Injects and clears the faults of the family SERVICE."""
 
     active: ActiveFaults
     run: Run
     replace_hsm: ReplaceHsm
 
     def prepare(self, fault: Fault) -> Fault:
-        """Check the state of the HSM, or create the false CSR.
+        """Check that the fault's HSM is ACTIVE or, for `csr-swapped`, create the false CSR.
 
-        Raises:
-            Conflict: the HSM or cluster is not in a state in which the fault is possible.
+        Raises Conflict if the HSM or cluster is not in a state in which the fault is possible.
         """
         if fault.name == "csr-swapped":
-            return replace(fault, detail=self.run(_false_csr, {}))
+            return replace(fault, detail=self.run(_create_false_csr, {}))
         if fault.hsm:
             self.run(_check_active, {"HsmId": fault.hsm})
         return fault
@@ -50,35 +51,37 @@ class ServiceFaults:
                 moved = fault.name == "hsm-moved"
                 self.run(lambda context, request: self._replace(context, request, moved=moved), {"HsmId": fault.hsm})
             case "hsm-degraded":
-                wanted = HsmState.DEGRADED if self.active.of("hsm-degraded", hsm=fault.hsm) else HsmState.ACTIVE
-                self.run(_set_degraded, {"HsmId": fault.hsm, "State": wanted})
+                new_state = HsmState.DEGRADED if self.active.of("hsm-degraded", hsm=fault.hsm) else HsmState.ACTIVE
+                self.run(_set_degraded, {"HsmId": fault.hsm, "State": new_state})
 
     def _replace(self, context: ServiceContext, request: Members, *, moved: bool) -> Members:
-        """Replace an HSM, as CloudHSM does with an unhealthy one."""
-        cluster, old = _named(context, request)
-        address = context.processes.free_address(old.zone, beside=context.addresses) if moved else old.address
+        """Replace an HSM, as CloudHSM does with an unhealthy one. If `moved`, the new one gets another address."""
+        cluster, old_hsm = _find_cluster_and_hsm(context, request)
+        address = context.processes.free_address(old_hsm.zone, beside=context.addresses) if moved else old_hsm.address
         if address is None:
-            raise Conflict(f"no new address for {old.hsm_id}", f"no address is free in {old.zone}", "use hsm-replaced")
-        new = HsmRecord(
+            raise Conflict(
+                f"no new address for {old_hsm.hsm_id}", f"no address is free in {old_hsm.zone}", "use hsm-replaced"
+            )
+        new_hsm = HsmRecord(
             hsm_id=new_id("hsm"),
-            hsm_type=old.hsm_type,
-            zone=old.zone,
-            subnet_id=old.subnet_id,
-            eni_id=new_ec2_id("eni") if moved else old.eni_id,
+            hsm_type=old_hsm.hsm_type,
+            zone=old_hsm.zone,
+            subnet_id=old_hsm.subnet_id,
+            eni_id=new_ec2_id("eni") if moved else old_hsm.eni_id,
             address=address,
             state=HsmState.CREATE_IN_PROGRESS,
             since=context.now,
-            replaces=old.hsm_id,
+            replaces=old_hsm.hsm_id,
         )
-        del cluster.hsms[old.hsm_id]
-        cluster.hsms[new.hsm_id] = new
+        del cluster.hsms[old_hsm.hsm_id]
+        cluster.hsms[new_hsm.hsm_id] = new_hsm
         context.state.save()
-        self.replace_hsm(old.hsm_id, placement(cluster, new))
+        self.replace_hsm(old_hsm.hsm_id, placement(cluster, new_hsm))
         return {}
 
 
-def _named(context: ServiceContext, request: Members) -> tuple[ClusterRecord, HsmRecord]:
-    """The HSM with this id, and its cluster."""
+def _find_cluster_and_hsm(context: ServiceContext, request: Members) -> tuple[ClusterRecord, HsmRecord]:
+    """Return the cluster and the record of the HSM that the request names."""
     for cluster in context.region.clusters.values():
         if request["HsmId"] in cluster.hsms:
             return cluster, cluster.hsms[request["HsmId"]]
@@ -86,7 +89,7 @@ def _named(context: ServiceContext, request: Members) -> tuple[ClusterRecord, Hs
 
 
 def _check_active(context: ServiceContext, request: Members) -> Members:
-    cluster, hsm = _named(context, request)
+    cluster, hsm = _find_cluster_and_hsm(context, request)
     if hsm.state is not HsmState.ACTIVE or cluster.state is not ClusterState.ACTIVE:
         why = f"the HSM is {hsm.state} and its cluster {cluster.state}; both must be active"
         raise Conflict(f"cannot inject the fault into {hsm.hsm_id}", why, "hsmctl lab status")
@@ -103,8 +106,8 @@ def _set_degraded(context: ServiceContext, request: Members) -> Members:
     return {}
 
 
-def _false_csr(context: ServiceContext, _: Members) -> Members:
-    """The CSR of an uninitialized cluster, and a false one with the same subject."""
+def _create_false_csr(context: ServiceContext, _: Members) -> Members:
+    """Return the CSR of an uninitialized cluster as `true`, and another one with the same subject as `false`."""
     from hsmctl.lab.aws.cluster_certificates import create_certificates
 
     for cluster in context.region.clusters.values():

@@ -1,4 +1,8 @@
-"""Faults of the subnet in the last zone of the lab's VPC, as EC2 shows them and KMS meets them."""
+"""The lab's injectable faults `subnet-full` and `subnet-deleted`, which affect the subnet in the lab's last zone.
+
+They change only what EC2's DescribeSubnets reports, and what the emulated KMS finds when it connects a key store. The
+HSMs in the subnet keep working.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +15,13 @@ from hsmctl.lab.network.vpc import Document
 
 @dataclass(frozen=True, slots=True)
 class SubnetFaults:
-    """The subnet that the faults `subnet-full` and `subnet-deleted` affect."""
+    """Looks up the faults of the subnet `subnet_id`."""
 
     active: ActiveFaults
     subnet_id: str
 
     def free_addresses(self) -> Mapping[str, int | None]:
-        """The free addresses of the subnet while it has a fault; None if it is deleted."""
+        """Return the subnet's free addresses by its id: 0 if full, None if deleted. Empty without a fault."""
         if self.active.of("subnet-deleted"):
             return {self.subnet_id: None}
         if self.active.of("subnet-full"):
@@ -25,8 +29,10 @@ class SubnetFaults:
         return {}
 
     def shown_in(self, document: Document) -> Document:
-        """The network document with the faults."""
-        free = self.free_addresses()
-        count = "AvailableIpAddressCount"
-        rows = [{**row, count: free.get(row["SubnetId"], row[count])} for row in document["Subnets"]]
-        return {**document, "Subnets": [row for row in rows if row[count] is not None]}
+        """Return a copy of the lab's network description in which the subnet is full or missing, if faulty."""
+        free_by_subnet = self.free_addresses()
+        count_member = "AvailableIpAddressCount"
+        rows = [
+            {**row, count_member: free_by_subnet.get(row["SubnetId"], row[count_member])} for row in document["Subnets"]
+        ]
+        return {**document, "Subnets": [row for row in rows if row[count_member] is not None]}

@@ -1,7 +1,11 @@
-"""Faults of users: a user differs on one HSM, or is missing there.
+"""The lab's injectable faults of HSM users: a user differs on one HSM, or is missing there.
 
-An operator can repair the user with the usual commands. Clearing the fault restores the previous user, unless it was
-changed in the meantime.
+The fault injector calls `prepare` once, and `apply` whenever a fault is injected or cleared, or the lab restarts. A
+fault's `detail` has the user without any faults (`before`), the user's position in the HSM's list (`place`) and the
+changed fields (`edit`), so several faults of one user can be combined.
+
+An operator can repair the user with the usual commands. Clearing the fault restores the previous user, unless the user
+was changed in the meantime.
 """
 
 from __future__ import annotations
@@ -18,66 +22,71 @@ from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.user import MAX_FAILURES, HsmUsers, User, UserRole, user_from, verifier
 
 Put = Callable[[str, str, User | None, int], None]
-"""Sets the user with this name on an HSM, at this position of its list; None removes it."""
+"""Takes an HSM's id, a user's name, the user and a position, and stores the user there; None removes the user."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UserFaults:
-    """Handler of the family USERS."""
+    """Injects and clears the faults of the family USERS."""
 
     lab: LabFolder
     active: ActiveFaults
     put: Put
     default: str
-    """The user that is affected if none is named."""
+    """The name of the user that is affected if the fault names none."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Determine the change, and the user without any faults.
+        """Store the change, and the user as it is without any faults, in the fault's `detail`.
 
-        Raises:
-            Conflict: the HSM has no such user, or it was changed since a fault that is still active.
+        Raises Conflict if the HSM has no such user, or the user was changed since a fault that is still active.
         """
         fault = replace(fault, user=(fault.user or self.default).lower())
-        earlier = self._faults(fault)
-        if earlier:
-            if not _equal(self._users(fault).get(str(fault.user)), _with_faults(earlier[0], earlier)):
-                fault_id = earlier[0].fault_id
+        earlier_faults = self._faults_of_same_user(fault)
+        if earlier_faults:
+            if not _is_same_user(
+                self._users_of_hsm(fault).get(str(fault.user)), _user_with_faults(earlier_faults[0], earlier_faults)
+            ):
+                fault_id = earlier_faults[0].fault_id
                 raise Conflict(
                     f"user {fault.user} on {fault.hsm}",
                     f"it was repaired or changed while fault {fault_id} is active",
                     "first run " + Command("lab fault clear", fault_id, cluster=None),
                 )
-            before = {name: earlier[0].detail[name] for name in ("before", "place")}
+            original = {name: earlier_faults[0].detail[name] for name in ("before", "place")}
         else:
-            users = self._users(fault)
+            users = self._users_of_hsm(fault)
             user = users.get(str(fault.user))
             if user is None:
                 raise Conflict(f"no user {fault.user} on {fault.hsm}", "the HSM does not have it", "name another user")
-            before = {"before": asdict(user), "place": users.place(user.name)}
-        return replace(fault, detail={**before, "edit": _EDITS[fault.name](user_from(before["before"]))})
+            original = {"before": asdict(user), "place": users.place(user.name)}
+        return replace(fault, detail={**original, "edit": _EDITS[fault.name](user_from(original["before"]))})
 
     def apply(self, fault: Fault) -> None:
-        """Apply the active faults to the user, unless it was changed by others in the meantime.
+        """Update the user after this fault was injected or cleared, unless someone else changed the user.
 
-        Raises:
-            Unreachable: the HSM does not answer.
+        Raises Unreachable if the HSM does not answer.
         """
-        after = self._faults(fault)
-        others = [each for each in after if each.fault_id != fault.fault_id]
-        before = others if fault in after else sorted([*others, fault], key=lambda each: each.number)
-        if _equal(self._users(fault).get(str(fault.user)), _with_faults(fault, before)):
-            self.put(str(fault.hsm), str(fault.user), _with_faults(fault, after), fault.detail["place"])
+        faults_after = self._faults_of_same_user(fault)
+        other_faults = [active_fault for active_fault in faults_after if active_fault.fault_id != fault.fault_id]
+        faults_before = (
+            other_faults
+            if fault in faults_after
+            else sorted([*other_faults, fault], key=lambda user_fault: user_fault.number)
+        )
+        if _is_same_user(self._users_of_hsm(fault).get(str(fault.user)), _user_with_faults(fault, faults_before)):
+            self.put(str(fault.hsm), str(fault.user), _user_with_faults(fault, faults_after), fault.detail["place"])
 
-    def _faults(self, fault: Fault) -> list[Fault]:
-        """The active faults of the same user on the same HSM, oldest first."""
-        same = (fault.hsm, fault.user)
-        return [each for each in self.active.family(Family.USERS) if (each.hsm, each.user) == same]
+    def _faults_of_same_user(self, fault: Fault) -> list[Fault]:
+        """Return the active faults of the same user on the same HSM, oldest first."""
+        hsm_and_user = (fault.hsm, fault.user)
+        return [other for other in self.active.family(Family.USERS) if (other.hsm, other.user) == hsm_and_user]
 
-    def _users(self, fault: Fault) -> HsmUsers:
+    def _users_of_hsm(self, fault: Fault) -> HsmUsers:
         return HsmUsers(self.lab.node(str(fault.hsm)).users)
 
 
 _NOBODYS_KEY = "a key nobody has"
+"""A placeholder for a public key whose private key nobody has."""
 _EDITS: Mapping[str, Callable[[User], dict[str, Any] | None]] = {
     "user-missing": lambda _: None,
     "user-locked": lambda _: {"failures": MAX_FAILURES},
@@ -86,21 +95,21 @@ _EDITS: Mapping[str, Callable[[User], dict[str, Any] | None]] = {
     "user-mfa": lambda _: {"mfa": True, "public_key": _NOBODYS_KEY},
     "user-quorum": lambda user: {"quorum": not user.quorum, "public_key": user.public_key or _NOBODYS_KEY},
 }
-"""The changed fields of the user, or None if it is removed."""
+"""For each fault, a function that returns the user's changed fields, or None to remove the user."""
 
 
-def _with_faults(fault: Fault, faults: list[Fault]) -> User | None:
-    """The user with these faults applied."""
-    entry: dict[str, Any] = dict(fault.detail["before"])
-    for each in faults:
-        if each.detail["edit"] is None:
+def _user_with_faults(fault: Fault, faults: list[Fault]) -> User | None:
+    """Return the original user stored in `fault` with all `faults` applied; None if one removes the user."""
+    user_fields: dict[str, Any] = dict(fault.detail["before"])
+    for applied_fault in faults:
+        if applied_fault.detail["edit"] is None:
             return None
-        entry |= each.detail["edit"]
-    return user_from(entry)
+        user_fields |= applied_fault.detail["edit"]
+    return user_from(user_fields)
 
 
-def _equal(one: User | None, other: User | None) -> bool:
-    """Whether two users are equal apart from their failed logins."""
-    if one is None or other is None:
-        return one is other
-    return replace(one, failures=0) == replace(other, failures=0)
+def _is_same_user(first: User | None, second: User | None) -> bool:
+    """Return whether two users are equal apart from their counts of failed logins."""
+    if first is None or second is None:
+        return first is second
+    return replace(first, failures=0) == replace(second, failures=0)

@@ -1,4 +1,8 @@
-"""The zones that have CloudHSM, as EC2 lists them and CreateHsm meets them."""
+"""The lab's injectable fault `zone-unsupported`: CloudHSM is not offered in the region's second Availability Zone.
+
+`ZonedService` wraps the emulated CloudHSM API to refuse CreateHsm there. It also answers EC2's
+DescribeVpcEndpointServices, which lists the zones that have CloudHSM.
+"""
 
 from __future__ import annotations
 
@@ -9,23 +13,22 @@ from hsmctl.lab.aws.ec2_protocol import Ec2Model, parse_form
 from hsmctl.lab.aws.protocol import Answer, AwsService, Call
 from hsmctl.lab.faults.fault import ActiveFaults
 
-_LETTERS = "abcdef"
+_ZONE_LETTERS = "abcdef"
 
 
 class ZonedService:
-    """Offers CloudHSMv2 in every zone, unless the fault `zone-unsupported` takes it out of the second."""
+    """Offers CloudHSM in every zone, except in the second while `zone-unsupported` is active."""
 
-    def __init__(self, service: AwsService, active: ActiveFaults, rest: AwsService) -> None:
+    def __init__(self, service: AwsService, active: ActiveFaults, moto: AwsService) -> None:
         self._service = service
         self._active = active
-        self._rest = rest
+        self._moto = moto
         self._model = Ec2Model()
 
     def answer(self, call: Call) -> Answer:
-        """Answer a request to CloudHSM. AWS's own code and text for such a zone are UNCONFIRMED.
+        """Pass a request on to CloudHSM, unless it creates an HSM in the unsupported zone.
 
-        Raises:
-            AwsError: the request is refused.
+        Raises AwsError if the request is refused. AWS's own code and text for such a zone are UNCONFIRMED.
         """
         zone = self._unsupported_zone(call)
         if zone and call.operation == "CreateHsm" and json.dumps(zone).encode() in call.body:
@@ -36,10 +39,11 @@ class ZonedService:
         """Answer EC2's DescribeVpcEndpointServices for CloudHSM, and leave other services to moto."""
         name = f"com.amazonaws.{call.region}.cloudhsmv2"
         if name not in parse_form(call.body).values():
-            return self._rest.answer(call)
-        zones = sorted({call.region + letter for letter in _LETTERS} - {self._unsupported_zone(call)})
+            return self._moto.answer(call)
+        zones = sorted({call.region + letter for letter in _ZONE_LETTERS} - {self._unsupported_zone(call)})
         details = [{"ServiceName": name, "AvailabilityZones": zones}]
         return self._model.answer(call.operation, {"ServiceNames": [name], "ServiceDetails": details})
 
     def _unsupported_zone(self, call: Call) -> str:
-        return call.region + _LETTERS[1] if self._active.of("zone-unsupported") else ""
+        """Return the zone without CloudHSM in the request's region; empty if the fault is not active."""
+        return call.region + _ZONE_LETTERS[1] if self._active.of("zone-unsupported") else ""

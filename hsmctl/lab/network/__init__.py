@@ -1,1 +1,1 @@
-"""The network of the lab: addresses, VPCs and links."""
+"""The emulated network of the lab (the local CloudHSM emulator): its addresses, VPCs, and links to client hosts."""

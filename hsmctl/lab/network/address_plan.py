@@ -1,6 +1,8 @@
-"""The plan of the lab's network: the type of connection, the HSMs, and all addresses and ids.
+"""The addresses and resource ids of the lab's emulated network.
 
-Ids are derived from the role of an object, so they are the same each time the network is described.
+A `NetworkPlan` holds the few facts from which `topology.py` builds the "network document", the full description that
+the emulated EC2 answers from. All addresses are in a loopback network 127.X.0.0/16, so the lab's processes can really
+use them. Ids are hashes of an object's role, so they are the same each time the document is built.
 """
 
 from __future__ import annotations
@@ -19,11 +21,11 @@ SECRET = "labsecret."  # noqa: S105 - a marker, not a secret
 _RESERVED_HOSTS = 3
 """Addresses that AWS reserves at the start of each subnet, from .1 (VPC user guide, subnet sizing)."""
 _FIRST_HOST = 10
-"""The first address that is assigned automatically."""
+"""The host number of the first address that is assigned automatically."""
 
 
 class Topology(StrEnum):
-    """The types of connection between the client host and the HSMs."""
+    """How a client host is connected to the HSMs: same VPC, peering, transit gateway, VPN or Direct Connect."""
 
     SAME_VPC = "same-vpc"
     PEERING = "peering"
@@ -51,7 +53,7 @@ class HsmInterface:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkPlan:
-    """The data from which the network document is created."""
+    """The facts from which the network is described, as seen from one client host (see `host`)."""
 
     topology: Topology
     region: str
@@ -67,36 +69,39 @@ class NetworkPlan:
     clients: int = 1
     """The number of client hosts."""
     closed_groups: bool = False
-    """Whether the clusters' security groups admit no client host by themselves."""
+    """Whether the clusters' security groups admit no client host until a user adds a rule, as on AWS."""
     host: int = 1
-    """The number of the client host that `topology` and the `client` properties are about."""
+    """The number, from 1, of the client host that `topology` and the `client…` members describe."""
 
     @property
     def hosts(self) -> tuple[NetworkPlan, ...]:
-        """The plan for each client host. After the first, every other one is in a peered VPC of its own."""
-        further = (
+        """The plan for each client host. After the first, even-numbered hosts have a peered VPC of their own.
+
+        The odd-numbered ones are in the HSMs' VPC.
+        """
+        other_hosts = (
             replace(self, host=number, topology=Topology.SAME_VPC if number % 2 else Topology.PEERING)
             for number in range(2, self.clients + 1)
         )
-        return (self, *further)
+        return (self, *other_hosts)
 
     def client_id(self, kind: str) -> str:
-        """The id of an object that belongs to the client host."""
+        """Return the id of the client host's resource of this kind, which is an id prefix such as `sg`."""
         if self.host == 1:
             return self.id(kind, "client")
         return self.id(kind, "client", str(self.host))
 
-    def within(self, rest: str) -> str:
-        """An address or prefix in the lab's network, from its last parts."""
-        return f"127.{self.network}.{rest}"
+    def within(self, last_octets: str) -> str:
+        """Return an address or CIDR block in the lab's network: `1.0/24` becomes `127.X.1.0/24`."""
+        return f"127.{self.network}.{last_octets}"
 
     def id(self, kind: str, *role: str) -> str:
-        """The id of the object with this role; always the same in one lab, different in another."""
+        """Return an id with the prefix `kind` for the resource with this role; stable, and unique to this lab."""
         digest = hashlib.sha256(" ".join((self.vpc_id, kind, *role)).encode()).hexdigest()
         return f"{kind}-0{digest[:16]}"
 
     def secret(self, role: str) -> str:
-        """A fake secret, like those in AWS's descriptions of VPN and Direct Connect links; hsmctl must hide it."""
+        """Return a fake secret like those in AWS's descriptions of VPN and Direct Connect. hsmctl must hide it."""
         return f"{SECRET}{self.id('key', role)}"
 
     @property
@@ -125,8 +130,8 @@ class NetworkPlan:
         """The address of the client host."""
         if self.host > 1:
             return self.client_cidr.replace(".0/24", ".5")
-        rests = {Topology.SAME_VPC: "11.5", Topology.PEERING: "75.5", Topology.TGW: "75.5"}
-        return self.within(rests.get(self.topology, "203.5"))
+        last_octets = {Topology.SAME_VPC: "11.5", Topology.PEERING: "75.5", Topology.TGW: "75.5"}
+        return self.within(last_octets.get(self.topology, "203.5"))
 
     @property
     def client_name(self) -> str:
@@ -145,17 +150,17 @@ class NetworkPlan:
 
 
 def host_name(number: int) -> str:
-    """The name of a client host, in contexts and in the SSH configuration."""
+    """Return the name of a client host, as used in hsmctl's settings and the SSH configuration."""
     return f"app{number}"
 
 
 def zone_id(zone: str) -> str:
-    """The Availability Zone id of a zone in us-east-1."""
+    """Return the Availability Zone id of a zone in us-east-1."""
     return f"use1-az{'abcdef'.index(zone[-1]) + 1}"
 
 
 def free_address(subnet: IPv4Network, used: Collection[str], wanted: str | None) -> str | None:
-    """A free address of the subnet, or None; if an address is wanted, only that one."""
+    """Return a free address of the subnet, or None. If `wanted` is given, only that address qualifies."""
     hosts = [str(host) for host in subnet.hosts()]
-    choice = hosts[_RESERVED_HOSTS:] if wanted else hosts[_FIRST_HOST - 1 :]
-    return next((host for host in choice if host not in used and wanted in (None, host)), None)
+    candidates = hosts[_RESERVED_HOSTS:] if wanted else hosts[_FIRST_HOST - 1 :]
+    return next((host for host in candidates if host not in used and wanted in (None, host)), None)

@@ -1,4 +1,9 @@
-"""IPv6 in the lab. Only root could add addresses to this machine, so they are its IPv4 addresses, mapped (RFC 4291)."""
+"""Adds IPv6 to the lab's emulated network, for clusters that are created as DUALSTACK.
+
+Only root could add addresses to this machine, so each IPv6 address is the IPv4-mapped form (RFC 4291) of a loopback
+address. `add_ipv6` edits the network document: a dict whose sections hold rows in the format of EC2's describe
+operations.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +14,7 @@ Row = dict[str, Any]
 
 
 def ipv6(ipv4: str) -> str:
-    """The IPv6 address or prefix that belongs to an IPv4 one."""
+    """Return the IPv6 address or CIDR block that corresponds to an IPv4 one."""
     address, _, length = ipv4.partition("/")
     mapped = str(IPv6Address(f"::ffff:{address}"))
     if length == "0":
@@ -20,13 +25,16 @@ def ipv6(ipv4: str) -> str:
 
 
 def ipv6_block(cidr: str) -> Row:
-    """The members with which a VPC or subnet has the IPv6 prefix of this one."""
+    """Return the members that give a VPC's or subnet's row the IPv6 counterpart of this IPv4 CIDR block."""
     association = {"Ipv6CidrBlock": ipv6(cidr), "Ipv6CidrBlockState": {"State": "associated"}}
     return {"Ipv6CidrBlockAssociationSet": [association]}
 
 
-def add_ipv6(document: dict[str, Any], vpc_id: str, without: set[str]) -> None:
-    """Let a VPC carry IPv6 as it does IPv4, except on some interfaces. Its links to other networks do not."""
+def add_ipv6(document: dict[str, Any], vpc_id: str, ipv4_only_interfaces: set[str]) -> None:
+    """Give a VPC an IPv6 counterpart of each address, local route, ACL entry and outbound rule, in place.
+
+    Links to other networks stay IPv4 only, and so do the interfaces whose ids are in `ipv4_only_interfaces`.
+    """
 
     def rows(section: str) -> list[Row]:
         return [row for row in document[section] if row["VpcId"] == vpc_id]
@@ -34,18 +42,21 @@ def add_ipv6(document: dict[str, Any], vpc_id: str, without: set[str]) -> None:
     for row in (*rows("Vpcs"), *rows("Subnets")):
         row.update(ipv6_block(row["CidrBlock"]))
     for row in rows("NetworkInterfaces"):
-        if row["NetworkInterfaceId"] not in without:
+        if row["NetworkInterfaceId"] not in ipv4_only_interfaces:
             row["Ipv6Addresses"] = [{"Ipv6Address": ipv6(row["PrivateIpAddress"])}]
     for row in rows("RouteTables"):
-        local = [each for each in row["Routes"] if each.get("GatewayId") == "local"]
-        row["Routes"] += [_twin(each, "DestinationCidrBlock", "DestinationIpv6CidrBlock") for each in local]
+        local_routes = [route for route in row["Routes"] if route.get("GatewayId") == "local"]
+        row["Routes"] += [
+            _ipv6_copy(route, "DestinationCidrBlock", "DestinationIpv6CidrBlock") for route in local_routes
+        ]
     for row in rows("NetworkAcls"):
-        twins = [_twin(each, "CidrBlock", "Ipv6CidrBlock") for each in row["Entries"]]
-        row["Entries"] += [each | {"RuleNumber": each["RuleNumber"] + 1} for each in twins]
+        ipv6_entries = [_ipv6_copy(entry, "CidrBlock", "Ipv6CidrBlock") for entry in row["Entries"]]
+        row["Entries"] += [entry | {"RuleNumber": entry["RuleNumber"] + 1} for entry in ipv6_entries]
     for row in rows("SecurityGroups"):
         for rule in row["IpPermissionsEgress"]:
-            rule["Ipv6Ranges"] = [_twin(each, "CidrIp", "CidrIpv6") for each in rule["IpRanges"]]
+            rule["Ipv6Ranges"] = [_ipv6_copy(ip_range, "CidrIp", "CidrIpv6") for ip_range in rule["IpRanges"]]
 
 
-def _twin(row: Row, old: str, new: str) -> Row:
-    return {name: value for name, value in row.items() if name != old} | {new: ipv6(row[old])}
+def _ipv6_copy(row: Row, ipv4_member: str, ipv6_member: str) -> Row:
+    """Return a copy of a row in which the IPv4 member is replaced by its IPv6 counterpart."""
+    return {name: value for name, value in row.items() if name != ipv4_member} | {ipv6_member: ipv6(row[ipv4_member])}

@@ -1,8 +1,8 @@
-"""Block clients from a listening socket: the kernel drops their packets, as a security group would.
+"""Makes the kernel drop clients' packets to a listening socket, as a security group would.
 
-A BPF filter on the socket sees each packet before TCP, so a connection attempt times out instead of being refused. The
-lab's own connections are not blocked. Linux only; needs no privilege (socket(7), SO_ATTACH_FILTER), but some containers
-refuse it.
+An emulated HSM uses this while the lab's network blocks all client hosts. A BPF filter on the socket sees each packet
+before TCP does, so a connection attempt times out instead of being refused. The lab's own connections are not blocked.
+This works on Linux only. It needs no privilege (socket(7), SO_ATTACH_FILTER), but some containers refuse it.
 """
 
 from __future__ import annotations
@@ -16,42 +16,42 @@ _SO_ATTACH_FILTER = 26
 _SO_DETACH_FILTER = 27
 _NETWORK_HEADER = 0xFFF00000
 """Base for offsets that count from the IP header (linux/filter.h, SKF_NET_OFF)."""
-_SOURCE = 12
+_SOURCE_ADDRESS_OFFSET = 12
 """The offset of the source address in an IPv4 header (RFC 791)."""
 _LAB_MASK = 0xFFFFFF00
 _LOAD_WORD = 0x20
 _AND = 0x54
 _JUMP_IF_EQUAL = 0x15
 _RETURN = 0x06
-_EVERYTHING = 0xFFFFFFFF
+_ACCEPT_WHOLE_PACKET = 0xFFFFFFFF
 
 
 def lab_address(address: str) -> str:
-    """The source address of the lab's own connections to an HSM: 127.X.0.1 for any address in 127.X.0.0/16."""
+    """Return the source address of the lab's own connections: 127.X.0.1 for an HSM in 127.X.0.0/16."""
     first, second, *_ = address.split(".")
     return f"{first}.{second}.0.1"
 
 
 def block_clients(listening: socket.socket) -> bool:
-    """Drop all packets except those from the lab itself, 127.X.0.0/24; False if the kernel refuses the filter."""
-    lab = int(IPv4Address(lab_address(listening.getsockname()[0]))) & _LAB_MASK
+    """Drop all packets except those from the lab itself, 127.X.0.0/24. Return False if the kernel refuses."""
+    lab_network = int(IPv4Address(lab_address(listening.getsockname()[0]))) & _LAB_MASK
     program = (
-        (_LOAD_WORD, 0, 0, _NETWORK_HEADER + _SOURCE),
+        (_LOAD_WORD, 0, 0, _NETWORK_HEADER + _SOURCE_ADDRESS_OFFSET),
         (_AND, 0, 0, _LAB_MASK),
-        (_JUMP_IF_EQUAL, 0, 1, lab),
-        (_RETURN, 0, 0, _EVERYTHING),
+        (_JUMP_IF_EQUAL, 0, 1, lab_network),
+        (_RETURN, 0, 0, _ACCEPT_WHOLE_PACKET),
         (_RETURN, 0, 0, 0),
     )
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in program))
-    wanted = struct.pack("HL", len(program), ctypes.addressof(code))
+    instructions = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in program))
+    sock_fprog = struct.pack("HL", len(program), ctypes.addressof(instructions))
     try:
-        listening.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, wanted)
+        listening.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, sock_fprog)
     except OSError:
         return False
     return True
 
 
 def unblock_clients(listening: socket.socket) -> None:
-    """Accept all packets again; has no effect on a socket that was not closed."""
+    """Accept all packets again. Has no effect on a socket that was not blocked."""
     if block_clients(listening):  # detaching fails if no filter is attached
         listening.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)

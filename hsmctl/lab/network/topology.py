@@ -1,8 +1,11 @@
-"""The lab's network, with each type of connection to the client host, as a document for AWS's describe operations.
+"""Builds the description of the lab's healthy network, from which the emulated EC2 and Direct Connect answer.
 
-`lab up --network NAME` selects the connection: the first client host is in the HSMs' VPC, in a VPC behind a peering or
-a transit gateway, or on premises behind a VPN or Direct Connect. The document is created for each request. Faults are
-added by `faults.network`.
+The description is a "document": a dict whose sections hold rows in the format of AWS's describe operations.
+`healthy_network` builds it for each request from a `NetworkPlan`, which supplies addresses and ids; `faults/network.py`
+then adds the injected faults.
+
+`lab up --network NAME` selects the link: the first client host is in the HSMs' VPC, in a VPC behind a peering or a
+transit gateway, or on premises behind a VPN or Direct Connect.
 """
 
 from __future__ import annotations
@@ -30,36 +33,39 @@ from hsmctl.lab.network.vpc import (
 from hsmctl.net.rules.aws_query import READ_ONE_BY_ONE, NetworkKind
 
 
-def _same_vpc(_: Document, __: NetworkPlan) -> None:
+def _add_no_link(_: Document, __: NetworkPlan) -> None:
     """Add nothing: the local route of the VPC is enough."""
 
 
-def _peering(document: Document, plan: NetworkPlan) -> None:
+def _add_peering(document: Document, plan: NetworkPlan) -> None:
     peering_id = plan.client_id("pcx")
-    _route_both(document, plan, "VpcPeeringConnectionId", peering_id)
+    _add_routes_both_ways(document, plan, "VpcPeeringConnectionId", peering_id)
     document["VpcPeeringConnections"] += [
         {
             "VpcPeeringConnectionId": peering_id,
             "Status": {"Code": "active", "Message": "Active"},
-            "RequesterVpcInfo": _side(plan, plan.client_vpc_id, plan.client_cidr),
-            "AccepterVpcInfo": _side(plan, plan.vpc_id, plan.vpc_cidr),
+            "RequesterVpcInfo": _peering_vpc_info(plan, plan.client_vpc_id, plan.client_cidr),
+            "AccepterVpcInfo": _peering_vpc_info(plan, plan.vpc_id, plan.vpc_cidr),
         }
     ]
 
 
-def _transit_gateway(document: Document, plan: NetworkPlan) -> None:
-    """A transit gateway with an attachment for each VPC, in all its zones, and one route table with their routes."""
+def _add_transit_gateway(document: Document, plan: NetworkPlan) -> None:
+    """Add a transit gateway with an attachment for each VPC, and one route table with their routes.
+
+    Each attachment has a subnet in every zone that its VPC uses.
+    """
     gateway_id = plan.id("tgw", "client")
     table_id = plan.id("tgw-rtb", "client")
-    _route_both(document, plan, "TransitGatewayId", gateway_id)
+    _add_routes_both_ways(document, plan, "TransitGatewayId", gateway_id)
     zones = tuple(plan.subnets)
-    ends = [
-        (plan.id("tgw-attach", "hsm"), plan.vpc_id, plan.vpc_cidr, _attach_subnets(document, plan, "", zones)),
+    attachments = [
+        (plan.id("tgw-attach", "hsm"), plan.vpc_id, plan.vpc_cidr, _add_attachment_subnets(document, plan, "", zones)),
         (
             plan.id("tgw-attach", "client"),
             plan.client_vpc_id,
             plan.client_cidr,
-            _attach_subnets(document, plan, "client", zones[:1]),
+            _add_attachment_subnets(document, plan, "client", zones[:1]),
         ),
     ]
     options = {"SecurityGroupReferencingSupport": "disable", "VpnEcmpSupport": "enable"}
@@ -78,7 +84,7 @@ def _transit_gateway(document: Document, plan: NetworkPlan) -> None:
             "State": "available",
             "Association": {"TransitGatewayRouteTableId": table_id, "State": "associated"},
         }
-        for attachment_id, vpc_id, _, _ in ends
+        for attachment_id, vpc_id, _, _ in attachments
     ]
     document["TransitGatewayVpcAttachments"] = [
         {
@@ -90,14 +96,16 @@ def _transit_gateway(document: Document, plan: NetworkPlan) -> None:
             "SubnetIds": list(subnet_ids),
             "Options": {"Ipv6Support": "disable", "ApplianceModeSupport": "disable"},
         }
-        for attachment_id, vpc_id, _, subnet_ids in ends
+        for attachment_id, vpc_id, _, subnet_ids in attachments
     ]
-    document["TgwRoutes"] = {table_id: [_propagated(cidr, name, vpc_id) for name, vpc_id, cidr, _ in ends]}
-    document["TgwPropagations"] = {table_id: [name for name, _, _, _ in ends]}
+    document["TgwRoutes"] = {
+        table_id: [_propagated_route(cidr, attachment_id, vpc_id) for attachment_id, vpc_id, cidr, _ in attachments]
+    }
+    document["TgwPropagations"] = {table_id: [attachment_id for attachment_id, _, _, _ in attachments]}
 
 
-def _vpn(document: Document, plan: NetworkPlan) -> None:
-    gateway_id = _vpn_gateway(document, plan)
+def _add_vpn(document: Document, plan: NetworkPlan) -> None:
+    gateway_id = _add_vpn_gateway(document, plan)
     addresses = ("203.0.113.1", "203.0.113.2")
     tunnels = [
         {"OutsideIpAddress": address, "Status": "UP", "StatusMessage": "1 BGP ROUTES", "AcceptedRouteCount": 1}
@@ -117,34 +125,34 @@ def _vpn(document: Document, plan: NetworkPlan) -> None:
     ]
 
 
-def _direct_connect(document: Document, plan: NetworkPlan) -> None:
-    """A private virtual interface to a Direct Connect gateway that is associated with the VPC's gateway."""
-    gateway_id = _vpn_gateway(document, plan)
+def _add_direct_connect(document: Document, plan: NetworkPlan) -> None:
+    """Add a private virtual interface to a Direct Connect gateway that is associated with the VPC's gateway."""
+    gateway_id = _add_vpn_gateway(document, plan)
     dx_id = plan.id("dxgw", "client")
     connection_id = plan.id("dxcon", "client")
     interface_id = plan.id("dxvif", "client")
-    shared = {"directConnectGatewayId": dx_id, "virtualInterfaceId": interface_id}
-    key = {"authKey": plan.secret("bgp")}
-    peer = {"addressFamily": "ipv4", "bgpStatus": "up", "bgpPeerState": "available", **key}
+    common_ids = {"directConnectGatewayId": dx_id, "virtualInterfaceId": interface_id}
+    auth_key = {"authKey": plan.secret("bgp")}
+    peer = {"addressFamily": "ipv4", "bgpStatus": "up", "bgpPeerState": "available", **auth_key}
     document["DxConnections"] = [{"connectionId": connection_id, "connectionState": "available", "region": plan.region}]
     document["VirtualInterfaces"] = [
         {
-            **shared,
+            **common_ids,
             "connectionId": connection_id,
             "virtualInterfaceType": "private",
             "virtualInterfaceState": "available",
             "ownerAccount": plan.account_id,
             "region": plan.region,
             "mtu": 1500,
-            **key,
+            **auth_key,
             "customerRouterConfig": f"<logical_connection>{plan.secret('bgp')}</logical_connection>",
             "bgpPeers": [{**peer, "bgpPeerId": plan.id("dxpeer", "client")}],
         }
     ]
-    exchanged = (("accepted", plan.client_cidr), ("advertised", plan.vpc_cidr))
+    bgp_routes = (("accepted", plan.client_cidr), ("advertised", plan.vpc_cidr))
     document["VifRoutes"] = {
         interface_id: [
-            {"cidr": cidr, "routeDirection": direction, "addressFamily": "ipv4"} for direction, cidr in exchanged
+            {"cidr": cidr, "routeDirection": direction, "addressFamily": "ipv4"} for direction, cidr in bgp_routes
         ]
     }
     document["DxGateways"] = [
@@ -154,10 +162,10 @@ def _direct_connect(document: Document, plan: NetworkPlan) -> None:
             "ownerAccount": plan.account_id,
         }
     ]
-    document["DxAssociations"] = [_association(plan, dx_id, gateway_id)]
+    document["DxAssociations"] = [_gateway_association(plan, dx_id, gateway_id)]
     document["DxAttachments"] = [
         {
-            **shared,
+            **common_ids,
             "virtualInterfaceRegion": plan.region,
             "attachmentState": "attached",
             "attachmentType": "PrivateVirtualInterface",
@@ -166,16 +174,17 @@ def _direct_connect(document: Document, plan: NetworkPlan) -> None:
 
 
 LINKS: Mapping[Topology, Callable[[Document, NetworkPlan], None]] = {
-    Topology.SAME_VPC: _same_vpc,
-    Topology.PEERING: _peering,
-    Topology.TGW: _transit_gateway,
-    Topology.VPN: _vpn,
-    Topology.DX: _direct_connect,
+    Topology.SAME_VPC: _add_no_link,
+    Topology.PEERING: _add_peering,
+    Topology.TGW: _add_transit_gateway,
+    Topology.VPN: _add_vpn,
+    Topology.DX: _add_direct_connect,
 }
+"""For each topology, the function that adds its link between the client host and the HSMs to a document."""
 
 
-def _route_both(document: Document, plan: NetworkPlan, target: str, target_id: str) -> None:
-    """Add routes over a connection to all route tables of both VPCs."""
+def _add_routes_both_ways(document: Document, plan: NetworkPlan, target: str, target_id: str) -> None:
+    """Add a route to the other VPC to all route tables of both VPCs. `target` is the member for `target_id`."""
     for table in document["RouteTables"]:
         if table["VpcId"] == plan.vpc_id:
             table["Routes"].append(route(plan.client_cidr, target, target_id))
@@ -183,24 +192,29 @@ def _route_both(document: Document, plan: NetworkPlan, target: str, target_id: s
             table["Routes"].append(route(plan.vpc_cidr, target, target_id))
 
 
-def _side(plan: NetworkPlan, vpc_id: str, cidr: str) -> Row:
+def _peering_vpc_info(plan: NetworkPlan, vpc_id: str, cidr: str) -> Row:
     blocks = [{"CidrBlock": cidr}]
-    who = {"OwnerId": plan.account_id, "Region": plan.region}
-    return {**who, "VpcId": vpc_id, "CidrBlock": cidr, "CidrBlockSet": blocks}
+    owner = {"OwnerId": plan.account_id, "Region": plan.region}
+    return {**owner, "VpcId": vpc_id, "CidrBlock": cidr, "CidrBlockSet": blocks}
 
 
-def _attach_subnets(document: Document, plan: NetworkPlan, side: str, zones: tuple[str, ...]) -> tuple[str, ...]:
-    """Add the subnets of a transit gateway attachment, one in each zone as AWS recommends; returns their ids."""
-    vpc_id, first = (plan.client_vpc_id, 96) if side else (plan.vpc_id, 32)
-    made = {zone: plan.id("subnet", "tgw", vpc_id, zone) for zone in zones}
-    for place, (zone, subnet_id) in enumerate(made.items()):
-        cidr = plan.within(f"{first + place}.0/28")
+def _add_attachment_subnets(
+    document: Document, plan: NetworkPlan, side: str, zones: tuple[str, ...]
+) -> tuple[str, ...]:
+    """Add the subnets of a transit gateway attachment, one per zone as AWS recommends; return their ids.
+
+    `side` is "client" for the client's VPC, and empty for that of the HSMs.
+    """
+    vpc_id, first_third_octet = (plan.client_vpc_id, 96) if side else (plan.vpc_id, 32)
+    subnet_ids = {zone: plan.id("subnet", "tgw", vpc_id, zone) for zone in zones}
+    for index, (zone, subnet_id) in enumerate(subnet_ids.items()):
+        cidr = plan.within(f"{first_third_octet + index}.0/28")
         document["Subnets"].append(subnet(plan, vpc_id, subnet_id, zone, cidr))
-    document["NetworkAcls"].append(acl(plan, vpc_id, "tgw", tuple(made.values())))
-    return tuple(made.values())
+    document["NetworkAcls"].append(acl(plan, vpc_id, "tgw", tuple(subnet_ids.values())))
+    return tuple(subnet_ids.values())
 
 
-def _propagated(cidr: str, attachment_id: str, vpc_id: str) -> Row:
+def _propagated_route(cidr: str, attachment_id: str, vpc_id: str) -> Row:
     attachment = {"TransitGatewayAttachmentId": attachment_id, "ResourceType": "vpc", "ResourceId": vpc_id}
     return {
         "DestinationCidrBlock": cidr,
@@ -210,7 +224,7 @@ def _propagated(cidr: str, attachment_id: str, vpc_id: str) -> Row:
     }
 
 
-def _vpn_gateway(document: Document, plan: NetworkPlan) -> str:
+def _add_vpn_gateway(document: Document, plan: NetworkPlan) -> str:
     """Add a virtual private gateway that propagates the client's route into all route tables; returns its id."""
     gateway_id = plan.id("vgw", "client")
     attachment = {"VpcId": plan.vpc_id, "State": "attached"}
@@ -221,24 +235,24 @@ def _vpn_gateway(document: Document, plan: NetworkPlan) -> str:
     return gateway_id
 
 
-def _association(plan: NetworkPlan, dx_id: str, gateway_id: str) -> Row:
-    associated = {"id": gateway_id, "type": "virtualPrivateGateway", "region": plan.region}
+def _gateway_association(plan: NetworkPlan, dx_id: str, gateway_id: str) -> Row:
+    gateway = {"id": gateway_id, "type": "virtualPrivateGateway", "region": plan.region}
     return {
         "associationId": plan.id("dxassoc", "client"),
         "directConnectGatewayId": dx_id,
         "directConnectGatewayOwnerAccount": plan.account_id,
         "associationState": "associated",
-        "associatedGateway": {**associated, "ownerAccount": plan.account_id},
+        "associatedGateway": {**gateway, "ownerAccount": plan.account_id},
         "allowedPrefixesToDirectConnectGateway": [{"cidr": plan.vpc_cidr}],
     }
 
 
 def healthy_network(plan: NetworkPlan) -> Document:
-    """The document of the network without faults."""
+    """Return the document of the network without faults."""
     document: Document = {str(kind): {} if kind in READ_ONE_BY_ONE else [] for kind in NetworkKind}
     document |= {
         "Vpcs": [vpc(plan, plan.vpc_id, plan.vpc_cidr)],
-        "Subnets": [hsm_subnet(plan, place, zone) for place, zone in enumerate(plan.subnets, 1)],
+        "Subnets": [hsm_subnet(plan, zone_number, zone) for zone_number, zone in enumerate(plan.subnets, 1)],
         "RouteTables": [hsm_table(plan, zone) for zone in plan.subnets],
         "NetworkAcls": [acl(plan, plan.vpc_id, zone, (subnet,)) for zone, subnet in plan.subnets.items()],
         "SecurityGroups": [cluster_group(plan, group_id) for group_id in plan.groups],
@@ -255,19 +269,22 @@ def healthy_network(plan: NetworkPlan) -> Document:
 
 
 def _add_client(document: Document, plan: NetworkPlan) -> None:
-    """Add a client host as an EC2 instance; in the HSMs' VPC it is a member of the clusters' groups, if open."""
+    """Add a client host as an EC2 instance, with its subnet, security group and, if needed, its own VPC.
+
+    A host in the HSMs' VPC is also a member of the clusters' security groups, unless the plan has `closed_groups`.
+    """
     vpc_id = plan.client_vpc_id
     subnet_id = plan.client_id("subnet")
     group_id = plan.client_id("sg")
     eni_id = plan.client_id("eni")
     zone = next(iter(plan.subnets))
-    outside = plan.topology is not Topology.SAME_VPC
+    has_own_vpc = plan.topology is not Topology.SAME_VPC
     cidr = plan.client_address.rpartition(".")[0] + ".0/24"
-    groups = (group_id,) if outside or plan.closed_groups else (group_id, *plan.groups)
-    everywhere = {"IpProtocol": "-1", "IpRanges": [{"CidrIp": EVERYWHERE}]}
+    groups = (group_id,) if has_own_vpc or plan.closed_groups else (group_id, *plan.groups)
+    allow_all_rule = {"IpProtocol": "-1", "IpRanges": [{"CidrIp": EVERYWHERE}]}
     document["Subnets"].append(subnet(plan, vpc_id, subnet_id, zone, cidr))
     document["NetworkAcls"].append(acl(plan, vpc_id, "client" if plan.host == 1 else subnet_id, (subnet_id,)))
-    document["SecurityGroups"].append(group(plan, group_id, vpc_id, [], [everywhere]))
+    document["SecurityGroups"].append(group(plan, group_id, vpc_id, [], [allow_all_rule]))
     document["NetworkInterfaces"].append(
         {
             **interface(plan, eni_id, vpc_id, subnet_id, zone, plan.client_address, groups),
@@ -282,6 +299,6 @@ def _add_client(document: Document, plan: NetworkPlan) -> None:
             "Tags": [{"Key": "Name", "Value": host_name(plan.host)}],
         }
     )
-    if outside:
+    if has_own_vpc:
         document["Vpcs"].append(vpc(plan, vpc_id, plan.client_cidr))
         document["RouteTables"].append(main_table(plan, vpc_id, plan.client_cidr))

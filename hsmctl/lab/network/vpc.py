@@ -1,4 +1,9 @@
-"""Subnets, route tables, network ACLs, security groups and interfaces in the format of EC2's describe operations."""
+"""Builds the VPCs, subnets, route tables, network ACLs, security groups and interfaces of the lab's network.
+
+Each function returns a "row", one object in the format of EC2's describe operations. `topology.py` collects the rows
+into the "document" that the emulated EC2 answers from. The `NetworkPlan` supplies addresses and ids; a `role` is the
+name from which it derives an object's stable id.
+"""
 
 from __future__ import annotations
 
@@ -20,27 +25,27 @@ HSM_PORTS = (2223, 2225)
 
 
 def route(cidr: str, target: str, target_id: str, origin: str = "CreateRoute") -> Row:
-    """An active route."""
+    """Return an active route. `target` is the member that holds `target_id`, such as `GatewayId`."""
     return {"DestinationCidrBlock": cidr, target: target_id, "State": "active", "Origin": origin}
 
 
 def main_table(plan: NetworkPlan, vpc_id: str, cidr: str) -> Row:
-    """The main route table of a VPC, with only the local route."""
+    """Return the main route table of a VPC, with only the local route."""
     associations = [{"Main": True, "AssociationState": {"State": "associated"}}]
-    return {**_table(plan, vpc_id, cidr, "main"), "Associations": associations}
+    return {**_route_table(plan, vpc_id, cidr, "main"), "Associations": associations}
 
 
 def acl(plan: NetworkPlan, vpc_id: str, role: str, subnet_ids: tuple[str, ...]) -> Row:
-    """A network ACL that allows everything."""
+    """Return a network ACL for these subnets that allows everything."""
     entries = [
         {"RuleNumber": number, "Egress": egress, "RuleAction": action, "Protocol": "-1", "CidrBlock": EVERYWHERE}
         for number, action in ((100, "allow"), (32767, "deny"))
         for egress in (False, True)
     ]
-    name = plan.id("acl", vpc_id, role)
-    associations = [{"NetworkAclId": name, "SubnetId": subnet_id} for subnet_id in subnet_ids]
+    acl_id = plan.id("acl", vpc_id, role)
+    associations = [{"NetworkAclId": acl_id, "SubnetId": subnet_id} for subnet_id in subnet_ids]
     return {
-        "NetworkAclId": name,
+        "NetworkAclId": acl_id,
         "VpcId": vpc_id,
         "OwnerId": plan.account_id,
         "IsDefault": False,
@@ -50,7 +55,7 @@ def acl(plan: NetworkPlan, vpc_id: str, role: str, subnet_ids: tuple[str, ...]) 
 
 
 def subnet(plan: NetworkPlan, vpc_id: str, subnet_id: str, zone: str, cidr: str) -> Row:
-    """A subnet."""
+    """Return an available subnet."""
     return {
         "SubnetId": subnet_id,
         "VpcId": vpc_id,
@@ -65,7 +70,7 @@ def subnet(plan: NetworkPlan, vpc_id: str, subnet_id: str, zone: str, cidr: str)
 
 
 def vpc(plan: NetworkPlan, vpc_id: str, cidr: str) -> Row:
-    """A VPC with one CIDR block."""
+    """Return a VPC with one CIDR block."""
     return {
         "VpcId": vpc_id,
         "OwnerId": plan.account_id,
@@ -76,7 +81,7 @@ def vpc(plan: NetworkPlan, vpc_id: str, cidr: str) -> Row:
     }
 
 
-def _table(plan: NetworkPlan, vpc_id: str, cidr: str, role: str) -> Row:
+def _route_table(plan: NetworkPlan, vpc_id: str, cidr: str, role: str) -> Row:
     return {
         "RouteTableId": plan.id("rtb", vpc_id, role),
         "VpcId": vpc_id,
@@ -87,21 +92,21 @@ def _table(plan: NetworkPlan, vpc_id: str, cidr: str, role: str) -> Row:
     }
 
 
-def hsm_subnet(plan: NetworkPlan, place: int, zone: str) -> Row:
-    """The subnet for HSMs in a zone."""
-    cidr = plan.within(f"{place}.0/24")
+def hsm_subnet(plan: NetworkPlan, zone_number: int, zone: str) -> Row:
+    """Return the subnet for the HSMs in a zone. `zone_number` counts from 1 and is the third octet."""
+    cidr = plan.within(f"{zone_number}.0/24")
     return subnet(plan, plan.vpc_id, plan.subnets[zone], zone, cidr) | ipv6_block(cidr)
 
 
 def hsm_table(plan: NetworkPlan, zone: str) -> Row:
-    """The route table of a zone's HSMs; each zone has its own, so that faults can affect a single zone."""
+    """Return the route table of a zone's HSMs. Each zone has its own, so that a fault can affect a single zone."""
     associated = {"Main": False, "AssociationState": {"State": "associated"}}
     associations = [{**associated, "SubnetId": plan.subnets[zone]}]
-    return {**_table(plan, plan.vpc_id, plan.vpc_cidr, zone), "Associations": associations}
+    return {**_route_table(plan, plan.vpc_id, plan.vpc_cidr, zone), "Associations": associations}
 
 
 def hsm_interface(plan: NetworkPlan, hsm: HsmInterface) -> Row:
-    """The network interface of an HSM."""
+    """Return the network interface of an HSM."""
     subnet_id = plan.subnets[hsm.zone]
     groups = (hsm.group_id,)
     return {
@@ -114,7 +119,7 @@ def hsm_interface(plan: NetworkPlan, hsm: HsmInterface) -> Row:
 def interface(
     plan: NetworkPlan, eni_id: str, vpc_id: str, subnet_id: str, zone: str, address: str, groups: tuple[str, ...]
 ) -> Row:
-    """A network interface with one address."""
+    """Return a network interface with one address."""
     return {
         "NetworkInterfaceId": eni_id,
         "VpcId": vpc_id,
@@ -131,9 +136,12 @@ def interface(
 
 
 def with_key_store(document: Document, plan: NetworkPlan, store_id: str, cluster_id: str, group_id: str) -> Document:
-    """The document with the group and the interfaces that KMS makes when it connects a key store."""
-    own = plan.id("sg", store_id)
-    host = 255 - len(plan.groups) + plan.groups.index(group_id)
+    """Return a copy of the document with the security group and interfaces that KMS adds for a key store.
+
+    `group_id` is the security group of the key store's cluster.
+    """
+    kms_group_id = plan.id("sg", store_id)
+    host_number = 255 - len(plan.groups) + plan.groups.index(group_id)
     interfaces = [
         interface(
             plan,
@@ -141,30 +149,35 @@ def with_key_store(document: Document, plan: NetworkPlan, store_id: str, cluster
             plan.vpc_id,
             subnet_id,
             zone,
-            plan.within(f"{place}.{host}"),
-            (own, group_id),
+            plan.within(f"{zone_number}.{host_number}"),
+            (kms_group_id, group_id),
         )
         | {"Description": f"KMS managed ENI for cluster {cluster_id}", "RequesterManaged": True}
-        for place, (zone, subnet_id) in enumerate(plan.subnets.items(), 1)
+        for zone_number, (zone, subnet_id) in enumerate(plan.subnets.items(), 1)
     ]
-    named = group(plan, own, plan.vpc_id, [_permission(group_id)], []) | {"GroupName": f"kms-{store_id}"}
+    kms_group = group(plan, kms_group_id, plan.vpc_id, [_hsm_ports_rule(group_id)], []) | {
+        "GroupName": f"kms-{store_id}"
+    }
     return {
         **document,
         "NetworkInterfaces": [*document["NetworkInterfaces"], *interfaces],
-        "SecurityGroups": [*document["SecurityGroups"], named],
+        "SecurityGroups": [*document["SecurityGroups"], kms_group],
     }
 
 
 def cluster_group(plan: NetworkPlan, group_id: str) -> Row:
-    """A cluster's security group; allows its members and, unless it is closed, clients outside the VPC."""
-    members = _permission(group_id)
-    outside = [host for host in plan.hosts if host.topology is not Topology.SAME_VPC]
-    clients = [] if plan.closed_groups else [_permission(cidr=host.client_cidr) for host in outside]
-    return group(plan, group_id, plan.vpc_id, [members, *clients], [members])
+    """Return a cluster's security group, which allows its members and the client hosts outside the VPC.
+
+    If the plan has `closed_groups`, it allows only its members.
+    """
+    member_rule = _hsm_ports_rule(group_id)
+    outside_hosts = [host for host in plan.hosts if host.topology is not Topology.SAME_VPC]
+    client_rules = [] if plan.closed_groups else [_hsm_ports_rule(cidr=host.client_cidr) for host in outside_hosts]
+    return group(plan, group_id, plan.vpc_id, [member_rule, *client_rules], [member_rule])
 
 
 def group(plan: NetworkPlan, group_id: str, vpc_id: str, ingress: list[Row], egress: list[Row]) -> Row:
-    """A security group with these rules."""
+    """Return a security group with these rules."""
     return {
         "GroupId": group_id,
         "GroupName": group_id,
@@ -175,7 +188,8 @@ def group(plan: NetworkPlan, group_id: str, vpc_id: str, ingress: list[Row], egr
     }
 
 
-def _permission(group_id: str = "", cidr: str = "") -> Row:
+def _hsm_ports_rule(group_id: str = "", cidr: str = "") -> Row:
+    """Return a rule that allows the HSM ports for a security group or a CIDR block."""
     return {
         "IpProtocol": "tcp",
         "FromPort": HSM_PORTS[0],
