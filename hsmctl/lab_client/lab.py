@@ -1,7 +1,11 @@
-"""`lab up`: create the lab's cluster with the steps of `cluster up`.
+"""The service behind `hsmctl lab`: starts the local CloudHSM emulator, and creates its cluster.
 
-The lab's supervisor does the work of the client host, which is much faster than cloudhsm-cli over SSH. Each round plans
-from the state of the cluster, so an interrupted `lab up` continues where it stopped.
+`LabRunner.up` runs the steps of `cluster up` against the emulated AWS; most other methods only call the lab's own
+program. The steps that would run on a client host are done by the lab's daemon instead, which is much faster than
+cloudhsm-cli over SSH. Each round makes a new plan from the state of the cluster, so an interrupted `lab up` continues
+where it stopped.
+
+A node is the process of an emulated HSM, a fault is an injected failure, and seed keys are sample keys.
 """
 
 from __future__ import annotations
@@ -42,19 +46,22 @@ from hsmctl.lab_client.scenario import Scenarios
 from hsmctl.lab_client.values import CloneUser, LabClone, LabOptions, LabStatus
 
 _CLUSTER_NAME = "lab"
-_PATIENCE = timedelta(seconds=5)
+_SLOW_STEP_TIME = timedelta(seconds=5)
 """How long a step may take before it is reported, and before the HSMs and faults are checked."""
-_ENDED = ("dead",)
-"""States that only a restart of the HSM ends; an HSM that does not answer may be busy while it is cloned."""
-_NOT_UP = ("dead", "unresponsive", "building", "stopped")
-_KEPT_BY = {HsmState.DEGRADED: "hsm-degraded", HsmState.CREATE_IN_PROGRESS: "hsm-stuck"}
-"""The fault that keeps an HSM in a state, so that it never becomes ACTIVE."""
-_LEFT_OUT = {*UpAction, ClusterAction.PROVE_LOGIN} - {UpAction.ADMIT_CLIENT}
+_DEAD_STATES = ("dead",)
+"""The process states that only a restart ends. `unresponsive` is not one: an HSM may be busy being cloned."""
+_NOT_RUNNING_STATES = ("dead", "unresponsive", "building", "stopped")
+_BLOCKING_FAULTS = {HsmState.DEGRADED: "hsm-degraded", HsmState.CREATE_IN_PROGRESS: "hsm-stuck"}
+"""For each HSM state, the fault that keeps an HSM in it, so that the HSM never becomes ACTIVE."""
+_SKIPPED_ACTIONS = {*UpAction, ClusterAction.PROVE_LOGIN} - {UpAction.ADMIT_CLIENT}
 """The steps of `cluster up` that `lab up` does not run."""
 
 
 class _ClockBehind(SystemClock):
-    """The time of a lab that begins with a history, so that the journal agrees with its CloudTrail."""
+    """A clock that is set back like that of a new `--demo` lab, whose cluster is created in the past.
+
+    It makes hsmctl's journal agree with the lab's CloudTrail.
+    """
 
     def __init__(self, behind: timedelta) -> None:
         self._behind = behind
@@ -64,7 +71,7 @@ class _ClockBehind(SystemClock):
 
 
 class LabRunner(Service):
-    """The lab of this machine, or of HSMCTL_LAB_HOME."""
+    """Starts, inspects and stops the lab in the default folder, or in HSMCTL_LAB_HOME."""
 
     def up(self, options: LabOptions, *, empty: bool = False) -> Iterator[str]:
         """Start the lab and create an ACTIVE cluster with `options.hsms` HSMs; yields a line for each step.
@@ -87,14 +94,14 @@ class LabRunner(Service):
         connection = self.connection.lab_connection()
         if status.seconds_behind:
             connection.clock = _ClockBehind(timedelta(seconds=status.seconds_behind))
-        if self._cluster(connection) is None and connection.account.clusters():
-            self._check_nodes(_ENDED)
+        if self._find_lab_cluster(connection) is None and connection.account.clusters():
+            self._check_nodes(_DEAD_STATES)
             return
-        while (cluster := self._cluster(connection)) is None or not self._complete(cluster, options):
-            yield from self._next(connection, cluster, status, options)
+        while (cluster := self._find_lab_cluster(connection)) is None or not self._is_complete(cluster, options):
+            yield from self._run_round(connection, cluster, status, options)
         if len(cluster.hsms) == 1:
             yield from self._seed(cluster, options.seed_keys)
-        self._check_nodes(_NOT_UP)
+        self._check_nodes(_NOT_RUNNING_STATES)
         self._program.equip(cluster.cluster_id)
 
     def harden(self) -> None:
@@ -103,7 +110,7 @@ class LabRunner(Service):
         Raises:
             Conflict: the lab has only other clusters than its own, or cannot log in as the admin.
         """
-        cluster = self._cluster(self.connection.lab_connection())
+        cluster = self._find_lab_cluster(self.connection.lab_connection())
         if cluster is None:
             why = f"it has no cluster named {_CLUSTER_NAME}"
             raise Conflict("cannot harden the lab", why, Command("lab reset", cluster=None, options={"--yes": True}))
@@ -114,7 +121,7 @@ class LabRunner(Service):
         self._program.slow_down(factor)
 
     def status(self) -> LabStatus:
-        """The current state of the lab; changes nothing."""
+        """Return the current state of the lab; changes nothing."""
         return self._program.status()
 
     def down(self) -> None:
@@ -126,22 +133,20 @@ class LabRunner(Service):
         self._program.reset()
 
     def logs(self) -> Iterator[str]:
-        """The lab's log, line by line."""
+        """Return the lines of the lab's log."""
         return self._program.logs()
 
     def clone_for(self, name: str, folder: str | None, user: CloneUser | None = None) -> LabClone:
-        """A copy of the lab's keys for another program.
+        """Copy the lab's keys into a token for another program, in `folder` or else in the lab's folder.
 
-        Raises:
-            Conflict: the lab is not running, or the folder is not empty.
+        Raises Conflict if the lab is not running, or the folder is not empty.
         """
         return self._program.clone_for(name, folder, user)
 
     def scenarios(self) -> Scenarios:
-        """The service that runs scenarios on this lab.
+        """Return the service that plays scripted incidents on this lab.
 
-        Raises:
-            Conflict: the lab does not exist.
+        Raises Conflict if the lab does not exist.
         """
         return self.connection.lab_connection().use(Scenarios)
 
@@ -149,60 +154,55 @@ class LabRunner(Service):
     def _program(self) -> LabProgram:
         return self.use(LabProgram)
 
-    def _cluster(self, connection: Connection) -> Cluster | None:
+    def _find_lab_cluster(self, connection: Connection) -> Cluster | None:
         return next((cluster for cluster in connection.account.clusters() if cluster.name == _CLUSTER_NAME), None)
 
-    def _complete(self, cluster: Cluster, options: LabOptions) -> bool:
+    def _is_complete(self, cluster: Cluster, options: LabOptions) -> bool:
         return cluster.state is ClusterState.ACTIVE and len(cluster.active_hsms) >= options.hsms
 
-    def _next(
+    def _run_round(
         self, connection: Connection, cluster: Cluster | None, status: LabStatus, options: LabOptions
     ) -> Iterator[str]:
-        """Do the missing steps, or wait for a state that has any."""
+        """Run the steps that the cluster still needs or, if none is possible now, wait a moment."""
         if cluster and cluster.state in (ClusterState.DEGRADED, ClusterState.DELETE_IN_PROGRESS):
             raise Conflict(f"{cluster.cluster_id} is {cluster.state}", cluster.message, "hsmctl lab reset --yes")
         if cluster:
             self._check_faults(cluster)
         if cluster and cluster.state.migrating:
             self._pause(cluster)
-        elif (plan := _plan(connection, cluster, status, options)).steps:
-            yield from self._apply(connection, plan, options)
+        elif (plan := _plan_lab_cluster(connection, cluster, status, options)).steps:
+            yield from self._apply_plan(connection, plan, options)
         elif cluster:
             self._pause(cluster)
 
     def _pause(self, cluster: Cluster) -> None:
-        """Wait a moment, then check that no ended process and no fault makes further waiting useless."""
+        """Wait a moment, then raise an error if a dead process or a fault makes further waiting useless."""
         self.clock.sleep(0.1)
-        self._check_nodes(_ENDED)
+        self._check_nodes(_DEAD_STATES)
         self._check_faults(cluster)
 
     def _check_nodes(self, states: Collection[str]) -> None:
-        """Check that no HSM process is in one of these states, whatever state AWS's interface shows.
-
-        Raises:
-            Unreachable: at least one is.
-        """
+        """Raise Unreachable if an HSM's process is in one of these states, whatever the AWS API reports."""
         broken = [node for node in self._program.status().nodes if node.state in states]
         if broken:
             why = ", ".join(f"{node.hsm_id} is {' '.join((node.state, *node.faults))}" for node in broken)
-            faulty = any(node.faults for node in broken)
-            hint = "hsmctl lab fault list" if faulty else "hsmctl lab logs"
+            has_faults = any(node.faults for node in broken)
+            hint = "hsmctl lab fault list" if has_faults else "hsmctl lab logs"
             raise Unreachable("not every HSM of the lab is running", why, hint)
 
     def _check_faults(self, cluster: Cluster) -> None:
-        """Check that no HSM is kept from becoming ACTIVE; faults that clear automatically are ignored.
+        """Raise Conflict if an HSM could not be created, or a fault keeps it from becoming ACTIVE.
 
-        Raises:
-            Conflict: a fault does, or AWS could not create the HSM.
+        Faults that clear automatically are ignored.
         """
         for hsm in cluster.hsms:
             if hsm.creation_failed:
                 command = f"hsmctl --lab hsm remove {hsm.hsm_id}"
                 raise Conflict(f"{hsm.hsm_id} did not become ACTIVE", hsm.message.rstrip("."), command)
-        lasting = [fault for fault in self._program.faults() if fault.heals is None]
+        lasting_faults = [fault for fault in self._program.faults() if fault.heals is None]
         for hsm in cluster.hsms:
-            for fault in lasting:
-                if fault.name == _KEPT_BY.get(hsm.state) and fault.hsm in (None, hsm.hsm_id):
+            for fault in lasting_faults:
+                if fault.name == _BLOCKING_FAULTS.get(hsm.state) and fault.hsm in (None, hsm.hsm_id):
                     raise Conflict(
                         f"{hsm.hsm_id} did not become ACTIVE",
                         f"the fault {fault.name} keeps it {hsm.state}",
@@ -211,41 +211,48 @@ class LabRunner(Service):
 
     def _seed(self, cluster: Cluster, count: int) -> Iterator[str]:
         """Create the missing seed keys."""
-        if count and (made := self._program.seed(cluster.hsms[0].hsm_id, count)):
-            yield f"created {made} sample keys"
+        if count and (created_count := self._program.seed(cluster.hsms[0].hsm_id, count)):
+            yield f"created {created_count} sample keys"
 
-    def _apply(self, connection: Connection, plan: Plan, options: LabOptions) -> Iterator[str]:
+    def _apply_plan(self, connection: Connection, plan: Plan, options: LabOptions) -> Iterator[str]:
+        """Run a plan and yield its progress lines, without repeating one. The lab's daemon does the activation."""
         # Each round makes a new plan from the current state, so interrupted operations are not resumed.
         for operation in connection.operations.open_on(plan):
             connection.operations.abandon(operation.operation_id, "lab up continues with a new plan")
-        said = ""
-        patience = _PATIENCE
-        usual = connection.use(UpSteps).playbook()
-        playbook = replace(usual, runners={**usual.runners, ClusterAction.ACTIVATE: Runner(self._activate)})
+        previous_text = ""
+        next_check = _SLOW_STEP_TIME
+        standard_playbook = connection.use(UpSteps).playbook()
+        playbook = replace(
+            standard_playbook, runners={**standard_playbook.runners, ClusterAction.ACTIVATE: Runner(self._activate)}
+        )
         for event in connection.operations.apply(plan, playbook):
-            if isinstance(event, StepStarted) and _adds_second_hsm(event.step) and (alone := self._cluster(connection)):
-                yield from self._seed(alone, options.seed_keys)
-            if isinstance(event, StepProgress) and event.elapsed > patience:
-                self._check_nodes(_ENDED)
-                if cluster := self._cluster(connection):
+            if (
+                isinstance(event, StepStarted)
+                and _adds_second_hsm(event.step)
+                and (single_hsm_cluster := self._find_lab_cluster(connection))
+            ):
+                yield from self._seed(single_hsm_cluster, options.seed_keys)
+            if isinstance(event, StepProgress) and event.elapsed > next_check:
+                self._check_nodes(_DEAD_STATES)
+                if cluster := self._find_lab_cluster(connection):
                     self._check_faults(cluster)
-                patience = event.elapsed + _PATIENCE
-            for words in _words(event):
-                told = words.lstrip(" 0123456789")
-                if told != said:
-                    yield words
-                said = told
+                next_check = event.elapsed + _SLOW_STEP_TIME
+            for line in _progress_lines(event):
+                text = line.lstrip(" 0123456789")
+                if text != previous_text:
+                    yield line
+                previous_text = text
 
-    def _activate(self, _: Step, found: StepResults) -> Wait[StepResults]:
+    def _activate(self, _: Step, step_results: StepResults) -> Wait[StepResults]:
         yield "activating"
-        self._program.activate(found["cluster_id"])
+        self._program.activate(step_results["cluster_id"])
         return {}
 
 
-def _plan(connection: Connection, cluster: Cluster | None, status: LabStatus, options: LabOptions) -> Plan:
-    """The plan of `cluster up` without its checks and its steps on the client host."""
+def _plan_lab_cluster(connection: Connection, cluster: Cluster | None, status: LabStatus, options: LabOptions) -> Plan:
+    """Return the plan of `cluster up`, without its preconditions and its steps on the client host."""
     subnets = dict(sorted((status.subnets or {}).items())[: options.zones])
-    admin = f"file:{connection.settings.lab_home / 'secrets' / FIRST_ADMIN}"
+    admin_password_sink = f"file:{connection.settings.lab_home / 'secrets' / FIRST_ADMIN}"
     target = UpTarget(
         hsms=options.hsms,
         new=NewCluster(
@@ -253,34 +260,35 @@ def _plan(connection: Connection, cluster: Cluster | None, status: LabStatus, op
         ),
         authority={"ca": "context"},
         authority_words="the lab's CA",
-        admin=PlannedUser(name=FIRST_ADMIN, role=Role.ADMIN, sink=admin),
+        admin=PlannedUser(name=FIRST_ADMIN, role=Role.ADMIN, sink=admin_password_sink),
         client=ClientInputs(host=""),
         peers=_client_prefixes(connection, status) if options.closed_groups else (),
     )
-    every = up_steps(cluster or planned_cluster(connection.account.region, subnets), target)
-    steps = tuple(step for step in every if step.action not in _LEFT_OUT)
+    all_steps = up_steps(cluster or planned_cluster(connection.account.region, subnets), target)
+    steps = tuple(step for step in all_steps if step.action not in _SKIPPED_ACTIONS)
     return connection.plan("cluster", f"bring up lab with {counted(options.hsms, 'HSM')}", cluster, steps)
 
 
 def _client_prefixes(connection: Connection, status: LabStatus) -> tuple[str, ...]:
+    """Return the CIDR blocks of the client hosts, which the cluster's security group must admit."""
     groups = connection.use(AwsClusterGroups)
     region = connection.account.region
     return tuple(prefix for host in status.client_hosts for prefix in groups.prefixes(host.source, region))
 
 
 def _adds_second_hsm(step: Step) -> bool:
-    """The seed keys are made before it, so that every other HSM starts with them."""
+    """Return whether a step creates the second HSM. Seed keys are made just before, so that clones get them."""
     return step.action == ClusterAction.CREATE_HSM and HsmCreation.of(step.inputs).name == "hsm_1"
 
 
-def _words(event: Event) -> Iterator[str]:
-    """The progress line of an event; waiting is reported only after `_PATIENCE`."""
+def _progress_lines(event: Event) -> Iterator[str]:
+    """Yield the progress line of an event, if it has one. Waiting is reported only after `_SLOW_STEP_TIME`."""
     match event:
         case OperationStarted(_, plan):
             yield plan.title
         case StepStarted(number, step):
             yield f"  {number} {step.says}"
-        case StepProgress(_, text, elapsed) if elapsed > _PATIENCE:
+        case StepProgress(_, text, elapsed) if elapsed > _SLOW_STEP_TIME:
             yield f"    {text}"
         case StepProgress() | StepDone() | OperationFinished():
             return

@@ -1,4 +1,8 @@
-"""The passwords that the lab has made for its users, and has never shown to anybody."""
+"""Finds the passwords that the lab (the local CloudHSM emulator) generated for its HSM users.
+
+The lab never shows these passwords, so nobody could type them. The terminal UI asks `LabPasswords` for the file to read
+one from.
+"""
 
 from __future__ import annotations
 
@@ -8,10 +12,14 @@ from hsmctl.password.history import ReplacedPasswords, real_place, source_text
 
 
 class LabPasswords(Service):
-    """Finds them in the lab's folder."""
+    """Finds a user's password file in the lab's `secrets` folder."""
 
     def source(self, cluster_id: str, user: str) -> Source | None:
-        """Return the file with a user's password; None if there is none, or it was changed or refused since."""
+        """Return the file with a user's password, or None if the lab has no usable one.
+
+        The file is not usable if the cluster has refused a login of this user, or if hsmctl has since changed the
+        password and stored the new one elsewhere.
+        """
         user = user.lower()
         path = self.connection.settings.lab_home / "secrets" / user
         if not (user.isidentifier() and path.is_file()):

@@ -1,7 +1,8 @@
-"""Scripted incidents: steps that print text, inject faults, create keys, wait, and clear faults.
+"""Parses and plays scenarios: scripted incidents for the lab, the local CloudHSM emulator.
 
-A scenario is TOML: a `title`, a description (`says`), and `[[step]]` tables with one action each. HSMs are numbered
-from 1 in the order of the columns of `sync check`, so a scenario works in every lab.
+`hsmctl lab scenario play` uses this file. A scenario is TOML with a `title`, a description (`says`), and `[[step]]`
+tables. Each step has one action: print text, inject a fault, create a key, wait, or clear faults. HSMs are numbered
+from 1 in the order of the columns of `sync check` (by zone, then id), so a scenario works in every lab.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ from hsmctl.token.rules.key import SIZES, KeyKind, KeySpec, check_spec
 
 WAIT_SECONDS = 120.0
 """How long a step waits for replication."""
-_LOOK_SECONDS = 0.5
-_ACTIONS = "use one of say, fault, generate, wait, clear"
-_LARGEST = 10_000_000
-_EXAMPLE = "hsmctl help lab"
-_ABOUT = ("key", "user", "region")
+_POLL_SECONDS = 0.5
+_ACTIONS_HINT = "use one of say, fault, generate, wait, clear"
+_MAX_NUMBER = 10_000_000
+_HELP_HINT = "hsmctl help lab"
+_FAULT_PARAMETERS = ("key", "user", "region")
 """Entries of a step that are passed to the fault unchanged."""
 
 
@@ -42,7 +43,9 @@ class Inject:
 
     fault: LabFault
     hsm: int | None
+    """The number of the affected HSM, from 1; None if the step names none."""
     heal: float | None
+    """Seconds after which the fault clears automatically; None if it stays."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,8 +54,9 @@ class Generate:
 
     spec: KeySpec
     hsm: int
+    """The number of the HSM, from 1."""
     if_missing: bool
-    """Whether a key with this label is used instead, if the HSM has one."""
+    """Whether to skip the step if the HSM already has a key with this label."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +78,7 @@ Step = Say | Inject | Generate | Wait | Clear
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
-    """One scenario."""
+    """A parsed scenario. `says` is its description."""
 
     title: str
     says: str
@@ -90,13 +94,13 @@ def parse(text: str, name: str = "the scenario") -> Scenario:
     document = toml_document(text, name)
     steps = document.pop("step", [])
     title = str(document.pop("title", ""))
-    says = str(document.pop("says", ""))
+    description = str(document.pop("says", ""))
     if document:
-        raise UsageError(name, f"unknown entry: {', '.join(document)}", _EXAMPLE)
+        raise UsageError(name, f"unknown entry: {', '.join(document)}", _HELP_HINT)
     if not title or not isinstance(steps, list):
-        raise UsageError(name, "each step must begin with [[step]]" if title else "it has no title", _EXAMPLE)
-    read = tuple(_step(f"step {number} of {name}", step) for number, step in enumerate(steps, 1))
-    return Scenario(title=title, says=says, steps=read)
+        raise UsageError(name, "each step must begin with [[step]]" if title else "it has no title", _HELP_HINT)
+    parsed_steps = tuple(_parse_step(f"step {number} of {name}", step) for number, step in enumerate(steps, 1))
+    return Scenario(title=title, says=description, steps=parsed_steps)
 
 
 class Scenarios(Service):
@@ -109,16 +113,22 @@ class Scenarios(Service):
             UsageError: a fault is unknown; then no step is run.
             HsmctlError: a step failed; faults injected before it stay active.
         """
-        wanted = {step.fault.name: number for number, step in enumerate(scenario.steps, 1) if isinstance(step, Inject)}
-        for fault_name in wanted.keys() - {kind.name for kind in self._program.kinds()} if wanted else ():
-            step_name = f"step {wanted[fault_name]} of the scenario"
+        step_numbers_by_fault = {
+            step.fault.name: number for number, step in enumerate(scenario.steps, 1) if isinstance(step, Inject)
+        }
+        for fault_name in (
+            step_numbers_by_fault.keys() - {kind.name for kind in self._program.kinds()}
+            if step_numbers_by_fault
+            else ()
+        ):
+            step_name = f"step {step_numbers_by_fault[fault_name]} of the scenario"
             raise UsageError(step_name, f"unknown fault {fault_name}", "hsmctl lab fault list")
         for step in scenario.steps:
             match step:
                 case Say(text):
                     yield text.strip()
                 case Inject(fault, number, heal):
-                    hsm = None if number is None else self._hsm(number)
+                    hsm = None if number is None else self._hsm_id(number)
                     injected = self._program.inject(replace(fault, hsm=hsm), heal)
                     yield " ".join(filter(None, ("injected fault", injected.fault_id, fault.name, hsm, fault.key)))
                 case Generate():
@@ -134,36 +144,31 @@ class Scenarios(Service):
     def _program(self) -> LabProgram:
         return self.use(LabProgram)
 
-    def _hsm(self, number: int) -> str:
-        """The id of the HSM in this column of `sync check`.
-
-        Raises:
-            Conflict: the lab has fewer HSMs.
-        """
+    def _hsm_id(self, number: int) -> str:
+        """Return the id of the HSM with this number; raise Conflict if the lab has fewer HSMs."""
         nodes = sorted(self._program.status().nodes, key=lambda node: (node.zone, node.hsm_id))
         if not 1 <= number <= len(nodes):
-            there = counted(len(nodes), "HSM")
-            raise Conflict(f"no HSM {number}", f"the lab has {there}", f"hsmctl lab up --hsms {number}")
+            hsm_count = counted(len(nodes), "HSM")
+            raise Conflict(f"no HSM {number}", f"the lab has {hsm_count}", f"hsmctl lab up --hsms {number}")
         return nodes[number - 1].hsm_id
 
     def _generate(self, step: Generate) -> str:
-        """Create a key on an HSM.
+        """Create a key on one HSM over PKCS#11, and return the line that reports it.
 
-        Raises:
-            Conflict: no cluster has this HSM.
+        Raises Conflict if no cluster has this HSM.
         """
         spec = step.spec
-        hsm = self._hsm(step.hsm)
+        hsm_id = self._hsm_id(step.hsm)
         connection = self.connection
-        there = (replica for cluster in self.account.clusters() for replica in connection.replicas(cluster))
-        replica = next((replica for replica in there if replica.name == hsm), None)
+        replicas = (replica for cluster in self.account.clusters() for replica in connection.replicas(cluster))
+        replica = next((replica for replica in replicas if replica.name == hsm_id), None)
         if replica is None:
-            raise Conflict(f"cannot create a key on {hsm}", "no cluster has this HSM", "hsmctl lab status")
+            raise Conflict(f"cannot create a key on {hsm_id}", "no cluster has this HSM", "hsmctl lab status")
         with connection.tokens.open(replica, connection.login(replica), end_of_limit(self.clock)) as token:
             if step.if_missing and token.objects.find({"label": spec.label}):
-                return f"{hsm} has the key {spec.label.decode()}"
+                return f"{hsm_id} has the key {spec.label.decode()}"
             token.generate(spec)
-        return f"created key {spec.label.decode()} on {hsm}"
+        return f"created key {spec.label.decode()} on {hsm_id}"
 
     def _wait(self, seconds: float | None) -> str:
         if seconds is not None:
@@ -174,60 +179,58 @@ class Scenarios(Service):
             if self.clock.monotonic() > deadline:
                 why = f"changes are still pending after {WAIT_SECONDS:g} s"
                 raise Unreachable("replication did not finish", why, "hsmctl lab fault list")
-            self.clock.sleep(_LOOK_SECONDS)
+            self.clock.sleep(_POLL_SECONDS)
         return "all changes are replicated to every HSM"
 
     def _clear(self, name: str | None) -> Iterator[str]:
         if name is None:
             cleared = self._program.clear(None)
         else:
-            there = [fault.fault_id for fault in self._program.faults() if fault.name == name]
-            cleared = tuple(each for fault_id in there for each in self._program.clear(fault_id))
+            fault_ids = [fault.fault_id for fault in self._program.faults() if fault.name == name]
+            cleared = tuple(fault for fault_id in fault_ids for fault in self._program.clear(fault_id))
         yield from (f"cleared fault {fault.fault_id} {fault.name}" for fault in cleared)
 
 
-def _step(name: str, given: object) -> Step:
-    """Read one step.
-
-    Raises:
-        UsageError: it is not valid.
-    """
-    table = dict(given) if isinstance(given, dict) else {}
+def _parse_step(name: str, raw_step: object) -> Step:
+    """Parse one `[[step]]` table, called `name` in messages; raise UsageError if it is not valid."""
+    table = dict(raw_step) if isinstance(raw_step, dict) else {}
     try:
-        step = _known(table)
+        step = _pop_action(table)
     except KeyError as error:
-        raise UsageError(name, f"{error.args[0]} is missing", _EXAMPLE) from error
+        raise UsageError(name, f"{error.args[0]} is missing", _HELP_HINT) from error
     except (TypeError, ValueError, UsageError) as error:
-        raise UsageError(name, str(error), _EXAMPLE) from error
+        raise UsageError(name, str(error), _HELP_HINT) from error
     if step is None or table:
         why = f"unknown entry: {', '.join(table)}" if table else "it has no action"
-        raise UsageError(name, why, _ACTIONS)
+        raise UsageError(name, why, _ACTIONS_HINT)
     return step
 
 
-def _known(table: dict[str, Any]) -> Step | None:
-    """The step that a table describes; removes the entries it has read from the table."""
+def _pop_action(table: dict[str, Any]) -> Step | None:
+    """Return the step that a table describes, or None if it has no action. The entries that were read are removed."""
     if "say" in table:
         return Say(str(table.pop("say")))
     if "fault" in table:
-        about: dict[str, Any] = {name: str(table.pop(name)) for name in _ABOUT if name in table}
-        hsm, seconds, heal = (_number(table, name) if name in table else None for name in ("hsm", "seconds", "heal"))
-        fault = LabFault(name=str(table.pop("fault")), seconds=seconds, **about)
+        parameters: dict[str, Any] = {name: str(table.pop(name)) for name in _FAULT_PARAMETERS if name in table}
+        hsm, seconds, heal = (
+            _pop_number(table, name) if name in table else None for name in ("hsm", "seconds", "heal")
+        )
+        fault = LabFault(name=str(table.pop("fault")), seconds=seconds, **parameters)
         return Inject(fault, None if hsm is None else int(hsm), heal)
     if "generate" in table:
         if_missing = table.pop("if_missing", False)
         if not isinstance(if_missing, bool):
             raise TypeError(f"if_missing must be true or false, not {if_missing!r}")
-        return Generate(_spec(table), int(_number(table, "hsm")) if "hsm" in table else 1, if_missing)
+        return Generate(_pop_key_spec(table), int(_pop_number(table, "hsm")) if "hsm" in table else 1, if_missing)
     if "wait" in table:
-        return Wait(None if table["wait"] == "replicated" and table.pop("wait") else _number(table, "wait"))
+        return Wait(None if table["wait"] == "replicated" and table.pop("wait") else _pop_number(table, "wait"))
     if "clear" in table:
-        wanted = str(table.pop("clear"))
-        return Clear(None if wanted == "all" else wanted)
+        fault_name = str(table.pop("clear"))
+        return Clear(None if fault_name == "all" else fault_name)
     return None
 
 
-def _number(table: dict[str, Any], name: str) -> float:
+def _pop_number(table: dict[str, Any], name: str) -> float:
     """Remove and return a number.
 
     Raises:
@@ -237,17 +240,17 @@ def _number(table: dict[str, Any], name: str) -> float:
     value = table.pop(name)
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise TypeError(f"{name} must be a number, not {value!r}")
-    if not 0 <= value <= _LARGEST:
-        raise ValueError(f"{name} must be between 0 and {_LARGEST}")
+    if not 0 <= value <= _MAX_NUMBER:
+        raise ValueError(f"{name} must be between 0 and {_MAX_NUMBER}")
     return value
 
 
-def _spec(table: dict[str, Any]) -> KeySpec:
-    wanted = table.pop("generate")
+def _pop_key_spec(table: dict[str, Any]) -> KeySpec:
+    kind_name = table.pop("generate")
     label = str(table.pop("label")).encode()
-    if wanted not in set(KeyKind):
-        raise ValueError(f"unknown key type {wanted!r}; known are {', '.join(KeyKind)}")
-    kind = KeyKind(wanted)
+    if kind_name not in set(KeyKind):
+        raise ValueError(f"unknown key type {kind_name!r}; known are {', '.join(KeyKind)}")
+    kind = KeyKind(kind_name)
     spec = KeySpec(kind=kind, size=str(table.pop("size", SIZES[kind][0])), label=label, key_id=label)
     check_spec(spec)
     return spec

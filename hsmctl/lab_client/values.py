@@ -1,4 +1,9 @@
-"""The values that the lab's program takes and answers: options, status, clones and faults."""
+"""The data that hsmctl exchanges with the lab, the local CloudHSM emulator: options, status, key copies and faults.
+
+The lab is a separate program that prints JSON; `io/lab_program.py` converts that to these dataclasses, and the `hsmctl
+lab` commands print them. The lab's daemon is called the supervisor, and a fault is a failure that is injected on
+purpose.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ LAB_NETWORKS = ("same-vpc", "peering", "tgw", "vpn", "dx")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LabOptions:
-    """The options of a lab."""
+    """The options of `lab up`, which a lab keeps for its whole life."""
 
     hsms: int = 3
     zones: int = 3
@@ -19,6 +24,7 @@ class LabOptions:
     delay: float = 0.0
     """Seconds each state transition of the emulated service takes."""
     seed_keys: int = 200
+    """The number of sample keys to create."""
     network: str = LAB_NETWORKS[0]
     """Connection between the client host and the HSMs, one of LAB_NETWORKS."""
     mode: str = "FIPS"
@@ -30,32 +36,32 @@ class LabOptions:
     key_changes: int = 0
     """Token keys that the lab's applications create or delete in an hour; 0 for a lab without applications."""
     copy_time: float = 0.0
-    """The most seconds that a new key takes to reach another HSM."""
+    """The longest time, in seconds, that a new key takes to reach another HSM."""
     history: bool = False
     """Whether the lab begins with a day of metrics, backups and events."""
 
 
 DEMO = LabOptions(clients=2, key_changes=20, history=True)
-"""A lab that looks like a cluster in use."""
+"""The options of `lab up --demo`: a lab that looks like a cluster in use."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LabNode:
-    """One emulated HSM."""
+    """One emulated HSM and its process."""
 
     hsm_id: str
     cluster_id: str
     zone: str
     address: str
     state: str
-    """running, unresponsive, building, dead, stopped."""
+    """The state of the process, such as running, unresponsive, building, dead or stopped."""
     pid: int | None
     pss_kib: int | None = None
-    """Proportional set size of its process."""
+    """The memory use (proportional set size) of the process."""
     quarantined: int = 0
-    """Objects left unfinished by a killed process and put aside when the HSM started."""
+    """The number of objects that a killed process left unfinished, and that were set aside at the next start."""
     waiting: int = 0
-    """Changes on other HSMs that are not replicated to it yet."""
+    """The number of changes on other HSMs that are not yet replicated to this one."""
     faults: tuple[str, ...] = ()
     """The names of its active faults."""
 
@@ -81,7 +87,7 @@ class LabClientHost:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LabContext:
-    """What an ordinary context needs to use the lab."""
+    """The settings with which hsmctl uses the lab like a real AWS account, as printed by `lab context`."""
 
     name: str
     """The name of both the context and the AWS profile."""
@@ -97,6 +103,7 @@ class LabStatus:
 
     running: bool
     healthy: bool
+    """Whether the lab is running, was started by this version of hsmctl, and has no dead or unresponsive part."""
     folder: str
     endpoint_url: str | None
     env: Mapping[str, str]
@@ -105,6 +112,7 @@ class LabStatus:
     nodes: tuple[LabNode, ...]
     options: LabOptions | None
     pid: int | None = None
+    """The supervisor's process id; None if the lab is stopped."""
     subnets: Mapping[str, str] | None = None
     """Subnet id by zone, for CreateCluster."""
     client_host: LabClientHost | None = None
@@ -113,28 +121,28 @@ class LabStatus:
     faults: tuple[LabFault, ...] = ()
     """The active faults, oldest first."""
     seconds_behind: float = 0.0
-    """How far the lab's clock is behind, while the cluster of a lab with a history is being created."""
+    """How far the lab's clock is set back. A `--demo` lab creates its cluster in the past, and then catches up."""
     slow_factor: float = 0.0
-    """The factor of a slow account's delays; 0 if the lab has none."""
+    """The factor by which the delays of `lab up --slow` are multiplied; 0 if the lab has no delays."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CloneUser:
-    """The service that uses a copy of the lab's keys."""
+    """Who uses a copy of the lab's keys: a program's Unix account, and the crypto user whose keys it gets."""
 
     owner: str = ""
-    """Its account on this machine; empty for that of the lab."""
+    """The program's account on this machine; empty for the account that runs the lab."""
     cluster_id: str = ""
     pin: str = field(default="", repr=False)
-    """`user:password` of its crypto user; empty for the lab's own."""
+    """The crypto user's PIN, as `user:password`; empty for the lab's own crypto user."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LabClone:
-    """Another program's own copy of the crypto user's keys."""
+    """A copy of a crypto user's keys in a SoftHSM token, for another program such as nginx."""
 
     name: str
-    """Also the label of its token."""
+    """The name of the copy, which is also the label of its token."""
     folder: str
     env: Mapping[str, str]
     """Variables for the program: SOFTHSM2_CONF, and where to find the module, the token and the PIN."""
@@ -146,25 +154,28 @@ class LabFaultKind:
 
     name: str
     family: str
+    """The part of the lab that the fault affects, such as `keys` or `network`."""
     takes: tuple[str, ...]
-    """Its parameters, of hsm, key, user, region, seconds."""
+    """The parameters that the fault accepts, out of hsm, key, user, region and seconds."""
     lasts: bool
     """Whether it stays until it is cleared; a one-time event does not."""
     says: str
+    """The fault's effect, as a sentence for people."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LabFault:
-    """One fault; without an id it is only requested."""
+    """One fault with its parameters. It gets an id when it becomes active."""
 
     name: str
     hsm: str | None = None
     key: str | None = None
+    """The label of the affected key."""
     user: str | None = None
     region: str | None = None
     seconds: float | None = None
     fault_id: str = ""
     since: float | None = None
-    """Seconds since the epoch."""
+    """When the fault was injected, in seconds since the epoch."""
     heals: float | None = None
     """When it clears automatically, in seconds since the epoch."""

@@ -1,1 +1,1 @@
-"""The commands of lab_client."""
+"""The command-line commands under `hsmctl lab`, and how their results are printed."""

@@ -1,4 +1,8 @@
-"""`lab context`: print an ordinary context for the running lab, with its AWS profile."""
+"""`hsmctl lab context`: prints settings with which hsmctl uses the lab (the local emulator) like a real AWS account.
+
+A context is a named set of hsmctl settings, in TOML. Unlike the built-in context of `--lab`, this "ordinary" one goes
+through an AWS profile, which is printed too. The lab's own program generates both texts.
+"""
 
 from __future__ import annotations
 
@@ -40,18 +44,18 @@ def context(session: Session, name: str, *, aws_profile: bool) -> int:
     return session.show_local(view, lab_context, ContextKind.LAB)
 
 
-def _context_lines(lab: LabContext, _: Page) -> Iterator[str]:
-    """Valid TOML that can be appended to a file, with the profile as a comment."""
+def _context_lines(lab_context: LabContext, _: Page) -> Iterator[str]:
+    """Yield the context as TOML that can be appended to a file, with the AWS profile as a comment."""
     yield ""
-    yield from lab.context.splitlines()
+    yield from lab_context.context.splitlines()
     yield ""
-    yield f"# Its AWS profile. To add it: hsmctl lab context {lab.name} --aws-profile >> ~/.aws/config"
-    for line in lab.aws_profile.splitlines():
+    yield f"# Its AWS profile. To add it: hsmctl lab context {lab_context.name} --aws-profile >> ~/.aws/config"
+    for line in lab_context.aws_profile.splitlines():
         yield f"# {line}"
 
 
-def _profile_lines(lab: LabContext, _: Page) -> list[str]:
-    return ["", *lab.aws_profile.splitlines()]
+def _profile_lines(lab_context: LabContext, _: Page) -> list[str]:
+    return ["", *lab_context.aws_profile.splitlines()]
 
 
 CONTEXT: View[LabContext] = View(

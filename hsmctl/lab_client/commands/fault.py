@@ -1,4 +1,8 @@
-"""`lab fault`: inject faults into the lab, for training and to see how checks report them."""
+"""`hsmctl lab fault`: lists, injects and clears failures in the lab, the local CloudHSM emulator.
+
+Faults are for training, and for seeing how hsmctl's checks report them. The commands pass each request to the lab's own
+program through `LabProgram`. The `View` constants at the end say how each result is printed as text and JSON.
+"""
 
 from __future__ import annotations
 
@@ -23,24 +27,25 @@ from hsmctl.key.refused_logins import RefusedLogins
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.values import LabFault, LabFaultKind
 
-_ABOUT = ("hsm", "key", "user", "region", "seconds")
+_FAULT_PARAMETERS = ("hsm", "key", "user", "region", "seconds")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FaultRow:
-    """One active fault."""
+    """One fault with its parameters, as the commands print it."""
 
     fault_id: str
     """Empty for a one-time event."""
     name: str
     hsm: str | None
     key: str | None
+    """The label of the affected key."""
     user: str | None
     region: str | None
     seconds: float | None
     since: datetime | None
     heals: datetime | None
-    """When it clears automatically."""
+    """When the fault clears automatically; None if it stays until it is cleared."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,9 +59,9 @@ class FaultList:
 @verb("list", "hsmctl lab fault list", "hsmctl lab fault list -o json --query 'faults[].name'")
 def list_faults(session: Session) -> int:
     """List the active faults and all kinds of fault."""
-    control = session.without_context.use(LabProgram)
-    found = FaultList(faults=tuple(map(shown, control.faults())), kinds=control.kinds())
-    return session.show_local(LIST, found, ContextKind.LAB)
+    program = session.without_context.use(LabProgram)
+    fault_list = FaultList(faults=tuple(map(shown, program.faults())), kinds=program.kinds())
+    return session.show_local(LIST, fault_list, ContextKind.LAB)
 
 
 @verb(
@@ -85,9 +90,9 @@ def inject_fault(
     heal: float | None,
 ) -> int:
     """Inject a fault; it stays until it is cleared. With region-down, --region is the region that fails."""
-    wanted = LabFault(name=name, hsm=hsm, key=key, user=user, region=session.flags.region, seconds=seconds)
+    fault = LabFault(name=name, hsm=hsm, key=key, user=user, region=session.flags.region, seconds=seconds)
     return session.show_local(
-        INJECT, shown(session.without_context.use(LabProgram).inject(wanted, heal)), ContextKind.LAB
+        INJECT, shown(session.without_context.use(LabProgram).inject(fault, heal)), ContextKind.LAB
     )
 
 
@@ -102,9 +107,9 @@ def inject_fault(
 @click.option("--heal", type=Seconds(), help="Clear the fault automatically after this time.")
 def net_fault(session: Session, name: str, hsm: str | None, heal: float | None) -> int:
     """Inject a network fault: short for `inject net-NAME`. `lab fault list` shows the names."""
-    wanted = LabFault(name=f"net-{name.removeprefix('net-')}", hsm=hsm)
+    fault = LabFault(name=f"net-{name.removeprefix('net-')}", hsm=hsm)
     return session.show_local(
-        INJECT, shown(session.without_context.use(LabProgram).inject(wanted, heal)), ContextKind.LAB
+        INJECT, shown(session.without_context.use(LabProgram).inject(fault, heal)), ContextKind.LAB
     )
 
 
@@ -121,24 +126,24 @@ def clear_fault(session: Session, fault_id: str | None, *, everything: bool) -> 
 
 
 def _recheck(session: Session, cleared: Sequence[LabFault]) -> None:
-    """Clearing a fault is a repair: the problems that it caused are checked again."""
+    """Run the checks again after faults were cleared, so that `status` stops showing the problems they caused."""
     from hsmctl.access.recheck import EVERYTHING, Rechecks
 
-    with suppress(HsmctlError):  # the faults are cleared, whatever the checks can see
+    with suppress(HsmctlError):  # the faults are cleared even if this fails
         for fault in cleared:
-            if fault.name == "user-password":  # the password that was refused was right
+            if fault.name == "user-password":  # the refused password was correct, so allow it again
                 session.without_context.use(RefusedLogins).reset(session.without_context, fault.user)
     with suppress(HsmctlError):
-        lab = session.elsewhere("lab")
-        for cluster_id in lab.use(LabProgram).status().clusters if cleared else ():
-            lab.use(Rechecks).check(cluster_id, EVERYTHING)
+        lab_connection = session.elsewhere("lab")
+        for cluster_id in lab_connection.use(LabProgram).status().clusters if cleared else ():
+            lab_connection.use(Rechecks).check(cluster_id, EVERYTHING)
 
 
 noun = Noun("fault", "Inject and clear faults.", list_faults, inject_fault, net_fault, clear_fault)
 
 
 def shown(fault: LabFault) -> FaultRow:
-    """A fault as a table row."""
+    """Convert a fault to its printed form, with times as datetimes."""
     return FaultRow(
         fault_id=fault.fault_id,
         name=fault.name,
@@ -147,67 +152,71 @@ def shown(fault: LabFault) -> FaultRow:
         user=fault.user,
         region=fault.region,
         seconds=fault.seconds,
-        since=_moment(fault.since),
-        heals=_moment(fault.heals),
+        since=_to_datetime(fault.since),
+        heals=_to_datetime(fault.heals),
     )
 
 
-def _moment(seconds: float | None) -> datetime | None:
+def _to_datetime(seconds: float | None) -> datetime | None:
     if seconds is None:
         return None
     return datetime.fromtimestamp(seconds, UTC)
 
 
-def _list_lines(found: FaultList, page: Page) -> Iterator[str]:
-    if found.faults:
-        yield from fault_lines(found.faults, page)
+def _list_lines(fault_list: FaultList, page: Page) -> Iterator[str]:
+    if fault_list.faults:
+        yield from fault_lines(fault_list.faults, page)
         yield ""
     columns: tuple[Column[LabFaultKind], ...] = (
         Column(title="FAULT", cell=lambda kind: kind.name),
         Column(title="OPTIONS", cell=lambda kind: " ".join(kind.takes)),
         Column(title="EFFECT", cell=lambda kind: kind.says if kind.lasts else f"{kind.says} One-time event."),
     )
-    yield from table(columns, found.kinds, wide=page.wide, width=page.width)
+    yield from table(columns, fault_list.kinds, wide=page.wide, width=page.width)
 
 
 def fault_lines(faults: Sequence[FaultRow], page: Page) -> list[str]:
-    """The active faults as a table."""
+    """Return the lines of a table of active faults."""
     columns: tuple[Column[FaultRow], ...] = (
         Column(title="", cell=lambda _: Mark.ATTENTION.glyph),
         Column(title="ID", cell=lambda row: row.fault_id),
         Column(title="ACTIVE FAULT", cell=lambda row: row.name),
-        Column(title="AFFECTS", cell=_about),
+        Column(title="AFFECTS", cell=_format_parameters),
         Column(title="SINCE", cell=lambda row: age(page.now, row.since), right=True),
         Column(title="CLEARS IN", cell=lambda row: age(row.heals, page.now) if row.heals else "", right=True),
     )
     return table(columns, faults, wide=page.wide, width=page.width)
 
 
-def _about(row: FaultRow) -> str:
-    """What a fault affects, in one line."""
-    said = ((name, getattr(row, name)) for name in _ABOUT)
-    return " ".join(f"{value:g} s" if name == "seconds" else str(value) for name, value in said if value is not None)
+def _format_parameters(row: FaultRow) -> str:
+    """Return the values of a fault's parameters, such as its HSM and key, in one line."""
+    parameters = ((name, getattr(row, name)) for name in _FAULT_PARAMETERS)
+    return " ".join(
+        f"{value:g} s" if name == "seconds" else str(value) for name, value in parameters if value is not None
+    )
 
 
-def _one_line(row: FaultRow, _: Page) -> list[str]:
-    end = f"To clear it: hsmctl lab fault clear {row.fault_id}" if row.fault_id else "It is a one-time event"
-    return [f"{Mark.ATTENTION.glyph} Injected {row.name} {_about(row)}".rstrip() + f". {end}"]
+def _injected_lines(row: FaultRow, _: Page) -> list[str]:
+    second_sentence = (
+        f"To clear it: hsmctl lab fault clear {row.fault_id}" if row.fault_id else "It is a one-time event"
+    )
+    return [f"{Mark.ATTENTION.glyph} Injected {row.name} {_format_parameters(row)}".rstrip() + f". {second_sentence}"]
 
 
 def _cleared_lines(rows: Sequence[FaultRow], _: Page) -> Iterator[str]:
     for row in rows:
-        yield f"{Mark.REPORTED.glyph} Cleared {row.name} {_about(row)}".rstrip()
+        yield f"{Mark.REPORTED.glyph} Cleared {row.name} {_format_parameters(row)}".rstrip()
 
 
 LIST: View[FaultList] = View(
     schema="lab.fault.list@1",
     document=FaultList,
     lines=_list_lines,
-    names=lambda found: [row.fault_id for row in found.faults],
-    items=lambda found: found.faults,
+    names=lambda fault_list: [row.fault_id for row in fault_list.faults],
+    items=lambda fault_list: fault_list.faults,
 )
 INJECT: View[FaultRow] = View(
-    schema="lab.fault.inject@1", document=FaultRow, lines=_one_line, names=lambda row: [row.fault_id]
+    schema="lab.fault.inject@1", document=FaultRow, lines=_injected_lines, names=lambda row: [row.fault_id]
 )
 CLEAR: View[tuple[FaultRow, ...]] = View(
     schema="lab.fault.clear@1",

@@ -1,4 +1,9 @@
-"""`lab`: start, inspect and stop an emulated CloudHSM on this machine; needs no context."""
+"""`hsmctl lab`: the commands that inspect, stop and delete the lab, an emulated CloudHSM on this machine.
+
+They need no configured context, and pass the work to `LabRunner`. `noun` groups them with the lab commands of the other
+files, and the `View` constants say how each result is printed as text and JSON. The lab's daemon is called the
+supervisor, and the process of an emulated HSM a node.
+"""
 
 from __future__ import annotations
 
@@ -25,17 +30,18 @@ from hsmctl.lab_client.commands.up import Spread, sizes, spread, up
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import CloneUser, LabClientHost, LabClone, LabNode, LabStatus
 
-_UNSET = ("AWS_PROFILE", "AWS_SESSION_TOKEN", "AWS_CA_BUNDLE")
+_CONFLICTING_VARIABLES = ("AWS_PROFILE", "AWS_SESSION_TOKEN", "AWS_CA_BUNDLE")
 """Variables that would make an AWS client use another endpoint or other credentials."""
 _NODE_MARKS = {"running": Mark.REPORTED, "stopped": Mark.ATTENTION}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LabReport:
-    """The state of the lab."""
+    """The state of the lab, as `lab status` prints it."""
 
     running: bool
     healthy: bool
+    """Whether the lab is running and none of its parts needs a restart."""
     folder: str
     endpoint_url: str | None
     pid: int | None
@@ -45,8 +51,9 @@ class LabReport:
     clusters: tuple[str, ...]
     nodes: tuple[LabNode, ...]
     pss: Spread | None
+    """The memory use (proportional set size) of the HSM processes; None if it is not known."""
     network: str | None
-    """How the client host is connected."""
+    """How the first client host is connected to the HSMs, such as `peering`."""
     client_host: LabClientHost | None
     client_hosts: tuple[LabClientHost, ...] = ()
     """All client hosts; `client_host` is the first."""
@@ -63,19 +70,21 @@ def down(session: Session) -> int:
 @verb("status", "hsmctl lab status", "hsmctl lab status -o json --query running")
 def status(session: Session) -> int:
     """Show the state of the lab; exit code 1 if a part is not running."""
-    found = session.without_context.use(LabRunner).status()
+    lab_status = session.without_context.use(LabRunner).status()
     if outdated := outdated_lab_error(session.without_context.settings.lab_home):
         session.out.say(f"{outdated}: {outdated.hint}")
-    return session.show_local(STATUS, _report(found), ContextKind.LAB, ExitCode.OK if found.healthy else ExitCode.NO)
+    return session.show_local(
+        STATUS, _build_report(lab_status), ContextKind.LAB, ExitCode.OK if lab_status.healthy else ExitCode.NO
+    )
 
 
 @verb("env", 'eval "$(hsmctl lab env)"', "hsmctl lab env -o json")
 def env(session: Session) -> int:
     """Print the environment variables that make any AWS client use the lab."""
-    found = session.without_context.use(LabRunner).status()
-    if not found.running:
-        raise Conflict("the lab is not running", f"its folder is {found.folder}", "hsmctl lab up")
-    return session.show_local(ENV, found.env, ContextKind.LAB)
+    lab_status = session.without_context.use(LabRunner).status()
+    if not lab_status.running:
+        raise Conflict("the lab is not running", f"its folder is {lab_status.folder}", "hsmctl lab up")
+    return session.show_local(ENV, lab_status.env, ContextKind.LAB)
 
 
 @verb("reset", "hsmctl lab reset --yes", aliases=("destroy",))
@@ -118,7 +127,7 @@ def clone_for(session: Session, name: str, out: str | None, owner: str, *, as_to
 
 
 def _token_lines(clone: LabClone, _: Page) -> Iterator[str]:
-    """Valid TOML that can be appended to the configuration."""
+    """Yield TOML that adds the copied keys to hsmctl's configuration as a PKCS#11 token."""
     quoted = {name: json.dumps(value, ensure_ascii=False) for name, value in clone.env.items()}
     yield ""
     yield f"[[context.{json.dumps(clone.name)}.tokens]]"
@@ -145,7 +154,7 @@ noun = Noun(
 )
 
 
-def _report(status: LabStatus) -> LabReport:
+def _build_report(status: LabStatus) -> LabReport:
     return LabReport(
         running=status.running,
         healthy=status.healthy,
@@ -169,8 +178,8 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
         mark = Mark.BAD
     else:
         mark = Mark.ATTENTION
-    running = "running" if lab.healthy else "running, but some components need a restart"
-    yield f"{mark.glyph} the lab is {running if lab.running else 'not running'}"
+    running_text = "running" if lab.healthy else "running, but some components need a restart"
+    yield f"{mark.glyph} the lab is {running_text if lab.running else 'not running'}"
     yield ""
     yield from details(
         [
@@ -180,9 +189,9 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
             ("clusters", " ".join(lab.clusters)),
             ("memory", sizes(lab.pss) if lab.pss else ""),
             ("network", lab.network or ""),
-            ("client host", _client_words(lab.client_host) if lab.client_host else ""),
+            ("client host", _describe_client_host(lab.client_host) if lab.client_host else ""),
             ("cloudhsm-cli", lab.client_host.cli if lab.client_host else ""),
-            *((host.name, f"{_client_words(host)} ({host.network})") for host in lab.client_hosts[1:]),
+            *((host.name, f"{_describe_client_host(host)} ({host.network})") for host in lab.client_hosts[1:]),
         ]
     )
     if lab.nodes:
@@ -190,10 +199,11 @@ def _status_lines(lab: LabReport, page: Page) -> Iterator[str]:
         yield from _node_table(lab.nodes, page)
 
 
-def _client_words(client: LabClientHost) -> str:
-    where = f"ssh -F {shlex.quote(client.ssh_config)} {shlex.quote(client.name)}"
-    known = {"running": where, "missing": "no sshd on this machine; install the package openssh-server"}
-    return known.get(client.state, client.state)
+def _describe_client_host(client: LabClientHost) -> str:
+    """Return the SSH command for a running client host, or else its state."""
+    ssh_command = f"ssh -F {shlex.quote(client.ssh_config)} {shlex.quote(client.name)}"
+    texts_by_state = {"running": ssh_command, "missing": "no sshd on this machine; install the package openssh-server"}
+    return texts_by_state.get(client.state, client.state)
 
 
 def _node_table(nodes: Sequence[LabNode], page: Page) -> list[str]:
@@ -213,9 +223,9 @@ def _node_table(nodes: Sequence[LabNode], page: Page) -> list[str]:
     return table(columns, nodes, wide=page.wide, width=page.width)
 
 
-def _exports(variables: Mapping[str, str]) -> list[str]:
-    """Lines for a POSIX shell to evaluate."""
-    unset = [f"unset {name}" for name in _UNSET if name not in variables]
+def _export_lines(variables: Mapping[str, str]) -> list[str]:
+    """Return the lines with which a POSIX shell sets these variables and unsets conflicting ones."""
+    unset = [f"unset {name}" for name in _CONFLICTING_VARIABLES if name not in variables]
     return [*unset, *(f"export {name}={shlex.quote(value)}" for name, value in variables.items())]
 
 
@@ -227,7 +237,7 @@ STATUS: View[LabReport] = View(
     items=lambda lab: lab.nodes,
 )
 ENV: View[Mapping[str, str]] = View(
-    schema="lab.env@1", document=Mapping[str, str], lines=lambda env, _: _exports(env), names=lambda env: env
+    schema="lab.env@1", document=Mapping[str, str], lines=lambda env, _: _export_lines(env), names=lambda env: env
 )
 CLONE: View[LabClone] = View(
     schema="lab.clone-for@1",

@@ -1,4 +1,8 @@
-"""`lab scenario`: run scripted incidents, shipped or your own."""
+"""`hsmctl lab scenario`: lists and plays scripted incidents on the lab, the local CloudHSM emulator.
+
+A scenario is a TOML file, shipped with hsmctl or written by the user, whose steps inject faults, create keys and wait.
+`lab_client/scenario.py` parses and runs it; this file has the commands and their output.
+"""
 
 from __future__ import annotations
 
@@ -29,12 +33,14 @@ class ScenarioRow:
     name: str
     title: str
     says: str
+    """The scenario's description."""
     steps: int
+    """The number of steps."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Played:
-    """The state of the lab after a scenario."""
+    """The result of playing a scenario: its title, and the faults that it left."""
 
     title: str
     faults: tuple[FaultRow, ...]
@@ -44,11 +50,11 @@ class Played:
 @verb("list", "hsmctl lab scenario list")
 def list_scenarios(session: Session) -> int:
     """List the scenarios that come with hsmctl."""
-    found = []
+    rows = []
     for name, text in session.without_context.use(LabProgram).scenarios().items():
         scenario = parse(text)
-        found.append(ScenarioRow(name=name, title=scenario.title, says=scenario.says, steps=len(scenario.steps)))
-    return session.show_local(LIST, tuple(found), ContextKind.LAB)
+        rows.append(ScenarioRow(name=name, title=scenario.title, says=scenario.says, steps=len(scenario.steps)))
+    return session.show_local(LIST, tuple(rows), ContextKind.LAB)
 
 
 @verb(
@@ -58,22 +64,21 @@ def list_scenarios(session: Session) -> int:
 def play_scenario(session: Session, scenario: str) -> int:
     """Run a scenario on the running lab; each step is reported on standard error."""
     lab = session.without_context.use(LabRunner)
-    script = parse(scenario_text(lab.use(LabProgram).scenarios().get(scenario), Path(scenario)), scenario)
-    session.out.say(script.title)
-    for line in lab.scenarios().play(script):
+    parsed_scenario = parse(scenario_text(lab.use(LabProgram).scenarios().get(scenario), Path(scenario)), scenario)
+    session.out.say(parsed_scenario.title)
+    for line in lab.scenarios().play(parsed_scenario):
         session.out.text_on_stderr(line)
-    left = Played(title=script.title, faults=tuple(map(shown, lab.use(LabProgram).faults())))
-    return session.show_local(PLAY, left, ContextKind.LAB)
+    result = Played(title=parsed_scenario.title, faults=tuple(map(shown, lab.use(LabProgram).faults())))
+    return session.show_local(PLAY, result, ContextKind.LAB)
 
 
 noun = Noun("scenario", "Run scripted incidents.", list_scenarios, play_scenario)
 
 
 def scenario_text(shipped: str | None, path: Path) -> str:
-    """The text of a shipped scenario, or of a file.
+    """Return the text of the shipped scenario or, if `shipped` is None, of the file.
 
-    Raises:
-        UsageError: neither exists.
+    Raises UsageError if the file is missing or cannot be read.
     """
     if shipped is not None:
         return shipped

@@ -1,4 +1,9 @@
-"""`lab up`: create a cluster on this machine with the same plans as a real one, or continue an interrupted `lab up`."""
+"""`hsmctl lab up`: starts the lab, an emulated CloudHSM on this machine, and creates its cluster.
+
+The cluster is created with the same steps as a real one, and an interrupted `lab up` continues where it stopped. This
+file checks the options and prints the result; `LabRunner` does the work. `typed(NAME)` tells whether the user gave an
+option on the command line.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +27,7 @@ from hsmctl.lab_client.values import DEMO, LAB_NETWORKS, LabOptions, LabStatus
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Spread:
-    """Sizes of several things, in KiB."""
+    """The smallest, median and largest memory use of the HSM processes, in KiB."""
 
     minimum: int
     median: int
@@ -38,7 +43,7 @@ class LabUp:
     seconds: float
     """Time until the cluster was ACTIVE with all its HSMs."""
     pss: Spread | None
-    """Per HSM process."""
+    """The memory use (proportional set size) of the HSM processes; None if it is not known."""
 
 
 @verb(
@@ -171,10 +176,10 @@ def up(
         raise UsageError("--demo with --empty", "the history needs the lab's cluster", "leave out one of them")
     if workload:
         options = replace(options, key_changes=key_changes, copy_time=copy_time)
-    existing = connection.use(LabRunner).status().options
-    if demo and existing is None:
-        existing = DEMO
-    options = _as_made(options, existing)
+    existing_options = connection.use(LabRunner).status().options
+    if demo and existing_options is None:
+        existing_options = DEMO
+    options = _merge_with_existing(options, existing_options)
     if hardened:
         _check_can_harden(options, empty=empty)
     began = connection.clock.monotonic()
@@ -183,18 +188,20 @@ def up(
     if hardened:
         connection.use(LabRunner).harden()
         session.out.say("hardened: the keys of the admins admin, alice and bob are in the lab's folder secrets")
-    took = connection.clock.monotonic() - began
+    elapsed_seconds = connection.clock.monotonic() - began
     if slow or typed("slow_factor"):
         connection.use(LabRunner).slow_down(slow_factor)
     status = connection.use(LabRunner).status()
     if status.slow_factor:
         session.out.say(f"delays of a slow account, factor {status.slow_factor:g} (--slow-factor 0 removes them)")
-    made = LabUp(clusters=status.clusters, hsms=len(status.nodes), seconds=round(took, 2), pss=spread(status))
-    return session.show_local(UP, made, ContextKind.LAB)
+    result = LabUp(
+        clusters=status.clusters, hsms=len(status.nodes), seconds=round(elapsed_seconds, 2), pss=spread(status)
+    )
+    return session.show_local(UP, result, ContextKind.LAB)
 
 
 def spread(status: LabStatus) -> Spread | None:
-    """Memory of the HSM processes; None if no size is known."""
+    """Return the range of the HSM processes' memory use; None if it is not known for any."""
     sizes = sorted(node.pss_kib for node in status.nodes if node.pss_kib is not None)
     if sizes:
         return Spread(minimum=sizes[0], median=sizes[len(sizes) // 2], maximum=sizes[-1])
@@ -202,7 +209,7 @@ def spread(status: LabStatus) -> Spread | None:
 
 
 def sizes(pss: Spread) -> str:
-    """Sizes in one line."""
+    """Format the memory use in one line, in MiB."""
     return " / ".join(f"{size / 1024:.1f}" for size in (pss.minimum, pss.median, pss.maximum)) + " MiB (min/median/max)"
 
 
@@ -223,28 +230,31 @@ def _check_can_harden(options: LabOptions, *, empty: bool) -> None:
         raise UsageError("--hardened with hsm1.medium", "that type has no mutual TLS", "leave out one of them")
 
 
-def _as_made(asked: LabOptions, made: LabOptions | None) -> LabOptions:
-    """The typed options, and for all others those of the existing lab, if there is one."""
-    typed_names = {name for name in _NAMES if typed(_NAMES[name])}
-    if made and asked.key_changes and not made.key_changes:
+def _merge_with_existing(requested: LabOptions, existing: LabOptions | None) -> LabOptions:
+    """Return the options of the existing lab, overridden by those that the user gave on the command line.
+
+    If there is no lab yet, `existing` is None and the requested options are returned.
+    """
+    typed_names = {name for name in _PARAMETER_NAMES if typed(_PARAMETER_NAMES[name])}
+    if existing and requested.key_changes and not existing.key_changes:
         typed_names.add("key_changes")  # --workload is not ignored for a lab without one
-    return replace(made or asked, **{name: getattr(asked, name) for name in typed_names})
+    return replace(existing or requested, **{name: getattr(requested, name) for name in typed_names})
 
 
-_NAMES = {each.name: each.name for each in fields(LabOptions)} | {"zones": "azs"}
-"""The command-line name of each option."""
+_PARAMETER_NAMES = {option_field.name: option_field.name for option_field in fields(LabOptions)} | {"zones": "azs"}
+"""The name of the command's parameter for each field of `LabOptions`."""
 
 
-def _up_lines(made: LabUp, page: Page) -> Iterator[str]:
-    ready = f"{Mark.REPORTED.glyph} The lab is ready ({made.seconds:.1f} s)"
-    if not made.clusters:
+def _up_lines(result: LabUp, page: Page) -> Iterator[str]:
+    ready = f"{Mark.REPORTED.glyph} The lab is ready ({result.seconds:.1f} s)"
+    if not result.clusters:
         yield f"{ready}, without a cluster"
         yield "next: hsmctl --lab ui, then press I to create a cluster"
         return
-    yield f"{ready}: {', '.join(made.clusters)} is ACTIVE with {counted(made.hsms, 'HSM')}"
-    if made.pss and page.wide:
-        yield f"  memory per HSM: {sizes(made.pss)}"
+    yield f"{ready}: {', '.join(result.clusters)} is ACTIVE with {counted(result.hsms, 'HSM')}"
+    if result.pss and page.wide:
+        yield f"  memory per HSM: {sizes(result.pss)}"
     yield "next: hsmctl --lab ui, or hsmctl --lab status"
 
 
-UP: View[LabUp] = View(schema="lab.up@1", document=LabUp, lines=_up_lines, names=lambda made: made.clusters)
+UP: View[LabUp] = View(schema="lab.up@1", document=LabUp, lines=_up_lines, names=lambda result: result.clusters)

@@ -1,1 +1,1 @@
-"""What lab_client asks of the outside world."""
+"""The adapter through which the `hsmctl lab` commands run the emulator's own program."""

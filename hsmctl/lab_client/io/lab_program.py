@@ -1,6 +1,7 @@
-"""LabControl and LabFaults over the lab's own program: `python -m hsmctl.lab` answers each command with a JSON object.
+"""Controls the lab (the local CloudHSM emulator) by running its program, `python -m hsmctl.lab`.
 
-The lab runs as a separate program, so nothing of it is imported here.
+Each method of `LabProgram` runs one command in a subprocess, and converts the JSON that it prints to the dataclasses of
+`values.py`. An error that the program reports is raised as the same `HsmctlError`. Nothing of the lab is imported here.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class LabProgram:
 
     @classmethod
     def of(cls, connection: Connection) -> Self:
-        """The adapter of a connection."""
+        """Return the adapter for the lab folder in a connection's settings. `connection.use` calls this."""
         return cls(connection.settings.lab_home)
 
     def __init__(self, folder: Path) -> None:
@@ -49,15 +50,15 @@ class LabProgram:
         Raises:
             Conflict: a lab with other options exists in this folder.
         """
-        words = [f"--{name.replace('_', '-')}={value}" for name, value in asdict(options).items()]
-        return _status(self._run("start", *words))
+        option_arguments = [f"--{name.replace('_', '-')}={value}" for name, value in asdict(options).items()]
+        return _parse_status(self._run("start", *option_arguments))
 
     def activate(self, cluster_id: str) -> None:
         """Activate a cluster as `cloudhsm-cli cluster activate` does, and create the lab's crypto user."""
         self._run("activate", cluster_id)
 
     def seed(self, hsm_id: str, count: int) -> int:
-        """Create those of `count` seed keys that an HSM does not have; returns their number."""
+        """Create those of the first `count` sample keys that an HSM lacks, and return how many were created."""
         return int(self._run("seed", hsm_id, str(count))["made"])
 
     def equip(self, cluster_id: str) -> None:
@@ -73,18 +74,17 @@ class LabProgram:
         self._run("slow", str(factor))
 
     def status(self) -> LabStatus:
-        """The current state of the lab; changes nothing."""
-        return _status(self._run("status"))
+        """Return the current state of the lab; changes nothing."""
+        return _parse_status(self._run("status"))
 
     def is_stopped(self) -> bool:
-        """Whether there is a lab whose supervisor has ended; no program is run."""
+        """Return whether a lab exists whose daemon has ended. This does not run the lab's program."""
         return is_stopped(self._folder)
 
     def context(self, name: str) -> LabContext:
-        """An ordinary context for the lab and its AWS profile, both with this name.
+        """Return hsmctl settings that use the lab like real AWS, and their AWS profile, both called `name`.
 
-        Raises:
-            Conflict: the lab is not running.
+        Raises Conflict if the lab is not running.
         """
         return LabContext(**self._run("context", name))
 
@@ -97,28 +97,30 @@ class LabProgram:
         self._run("reset")
 
     def logs(self) -> Iterator[str]:
-        """The lab's log, line by line."""
+        """Yield the lines of the lab's log."""
         with subprocess.Popen(  # noqa: S603 - our own program
-            self._command("logs"), stdout=subprocess.PIPE, text=True, errors="backslashreplace"
+            self._command_line("logs"), stdout=subprocess.PIPE, text=True, errors="backslashreplace"
         ) as program:
             for line in program.stdout or ():
                 yield line.rstrip("\n")
 
     def clone_for(self, name: str, folder: str | None, user: CloneUser | None = None) -> LabClone:
-        """A copy of the lab's keys for another program, kept up to date by replication; made once for each name.
+        """Copy the lab's keys into a token for another program, unless a copy with this name exists.
 
-        Raises:
-            Conflict: the lab is not running, or the folder is not empty.
+        Replication keeps the copy up to date. Raises Conflict if the lab is not running, or the folder is not empty.
+
+        Args:
+            folder: Where to put the copy; None for the lab's folder.
         """
-        where = [] if folder is None else ["--out", str(Path(folder).absolute())]
-        return LabClone(**self._run("clone-for", name, *where, stdin=json.dumps(asdict(user or CloneUser()))))
+        out_option = [] if folder is None else ["--out", str(Path(folder).absolute())]
+        return LabClone(**self._run("clone-for", name, *out_option, stdin=json.dumps(asdict(user or CloneUser()))))
 
     def kinds(self) -> tuple[LabFaultKind, ...]:
-        """Every kind of fault."""
-        return tuple(_kind(kind) for kind in self._run("fault", "list")["kinds"])
+        """Return every kind of fault that can be injected."""
+        return tuple(_parse_fault_kind(kind) for kind in self._run("fault", "list")["kinds"])
 
     def faults(self) -> tuple[LabFault, ...]:
-        """The active faults, oldest first."""
+        """Return the active faults, oldest first."""
         return tuple(LabFault(**fault) for fault in self._run("fault", "list")["faults"])
 
     def inject(self, fault: LabFault, heal: float | None) -> LabFault:
@@ -128,9 +130,11 @@ class LabProgram:
             UsageError: the fault is unknown, or its parameters are wrong.
             Conflict: it cannot be injected in the lab's current state.
         """
-        about = {name: getattr(fault, name) for name in ("hsm", "key", "user", "region", "seconds")} | {"heal": heal}
-        words = [f"--{name}={value}" for name, value in about.items() if value is not None]
-        return LabFault(**self._run("fault", "inject", fault.name, *words))
+        parameters = {name: getattr(fault, name) for name in ("hsm", "key", "user", "region", "seconds")} | {
+            "heal": heal
+        }
+        option_arguments = [f"--{name}={value}" for name, value in parameters.items() if value is not None]
+        return LabFault(**self._run("fault", "inject", fault.name, *option_arguments))
 
     def clear(self, fault_id: str | None) -> tuple[LabFault, ...]:
         """Clear the fault with this id, or all; returns what was cleared.
@@ -138,39 +142,39 @@ class LabProgram:
         Raises:
             Conflict: no fault has this id.
         """
-        which = "--all" if fault_id is None else fault_id
-        return tuple(LabFault(**fault) for fault in self._run("fault", "clear", which)["cleared"])
+        selector = "--all" if fault_id is None else fault_id
+        return tuple(LabFault(**fault) for fault in self._run("fault", "clear", selector)["cleared"])
 
     def scenarios(self) -> Mapping[str, str]:
-        """The shipped scenarios (TOML) by name."""
+        """Return the TOML text of each scripted incident that comes with hsmctl, by name."""
         shipped = files("hsmctl") / "lab" / "scenarios"
         scripts = sorted(
             (path for path in shipped.iterdir() if path.name.endswith(".toml")), key=lambda path: path.name
         )
         return {path.name.removesuffix(".toml"): path.read_text() for path in scripts}
 
-    def _run(self, name: str, *words: str, stdin: str | None = None) -> Mapping[str, Any]:
+    def _run(self, name: str, *arguments: str, stdin: str | None = None) -> Mapping[str, Any]:
         """Run one command of the lab's program and return its answer.
 
         Raises:
             HsmctlError: the program reported an error, or ended without an answer.
         """
-        done = subprocess.run(  # noqa: S603 - our own program
-            self._command(name, *words), input=stdin, capture_output=True, text=True, check=False
+        process = subprocess.run(  # noqa: S603 - our own program
+            self._command_line(name, *arguments), input=stdin, capture_output=True, text=True, check=False
         )
-        answer: Mapping[str, Any] = json.loads(done.stdout or "{}")
+        answer: Mapping[str, Any] = json.loads(process.stdout or "{}")
         if "error" in answer:
             raise described(answer["error"])
-        if done.returncode != ExitCode.OK:
-            said = done.stderr.strip().rpartition("\n")[2]
-            raise HsmctlError(f"lab command {name} failed", said, "hsmctl lab logs")
+        if process.returncode != ExitCode.OK:
+            last_error_line = process.stderr.strip().rpartition("\n")[2]
+            raise HsmctlError(f"lab command {name} failed", last_error_line, "hsmctl lab logs")
         return answer
 
-    def _command(self, name: str, *words: str) -> list[str]:
-        return [*_PROGRAM, name, "--home", str(self._folder), *words]
+    def _command_line(self, name: str, *arguments: str) -> list[str]:
+        return [*_PROGRAM, name, "--home", str(self._folder), *arguments]
 
 
-def _status(answer: Mapping[str, Any]) -> LabStatus:
+def _parse_status(answer: Mapping[str, Any]) -> LabStatus:
     return LabStatus(
         running=answer["running"],
         healthy=answer["healthy"],
@@ -190,5 +194,5 @@ def _status(answer: Mapping[str, Any]) -> LabStatus:
     )
 
 
-def _kind(answer: Mapping[str, Any]) -> LabFaultKind:
+def _parse_fault_kind(answer: Mapping[str, Any]) -> LabFaultKind:
     return LabFaultKind(**{**answer, "takes": tuple(answer["takes"])})
