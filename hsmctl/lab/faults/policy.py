@@ -79,7 +79,10 @@ def _without_anchors(before: Policies) -> Policies:
 
 
 def _with_mtls_enforced(before: Policies) -> Policies:
-    """Require client certificates. An HSM without trust anchors gets an unrelated CA, which no client has used."""
+    """Require client certificates.
+
+    An HSM without trust anchors gets an unrelated CA as its anchor, so that no client has a valid certificate.
+    """
     from hsmctl.lab.hsm.provision import outer_certificate
 
     pem = outer_certificate("lab", "nobody").decode()
