@@ -1,1 +1,1 @@
-"""Servers and programs that use keys of an HSM: their set-up on client hosts, and its check."""
+"""Sets up and checks integrations: servers and programs on client hosts that use keys on an HSM."""

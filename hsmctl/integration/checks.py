@@ -1,4 +1,9 @@
-"""Checks the integrations of several hosts at the same time."""
+"""Runs the checks of `integration check` on all client hosts in parallel.
+
+An integration is a server or program, such as NGINX, that hsmctl has set up to use keys on an HSM. This module finds
+the integrations, gets the passwords of their crypto users, and lets `IntegrationInspection` check each one on its host.
+The caller gets a list of findings (passed and failed checks) for each integration.
+"""
 
 from __future__ import annotations
 
@@ -25,60 +30,95 @@ class IntegrationChecks(Service):
     def check(
         self, names: Sequence[str] = (), hosts: Sequence[str] = (), password_file: str = "", *, seconds: float
     ) -> list[CheckedIntegration]:
-        """Check the named integrations, or all; raises Conflict if it is certain that a named one does not exist."""
+        """Check the named integrations, or all of them, and return their findings.
+
+        A host that cannot be read gives a result without an integration. Raises Conflict if a named integration does
+        not exist, but only if every host could be read.
+
+        Args:
+            hosts: The client hosts to search; empty for all.
+            password_file: The file with the password of Oracle's crypto user, if that is not the user of the context.
+            seconds: The time limit for all checks together.
+        """
         clock = self.clock
         deadline = clock.monotonic() + seconds
         listing = self.use(IntegrationRecords).list(hosts)
-        chosen = {str(one): one for one in listing.integrations if not names or one.name in names}
-        if not listing.unread and (missing := set(names) - {one.name for one in chosen.values()}):
+        selected = {
+            str(integration): integration
+            for integration in listing.integrations
+            if not names or integration.name in names
+        }
+        if not listing.unread and (missing := set(names) - {integration.name for integration in selected.values()}):
             raise Conflict(
                 f"no integration {min(missing)}",
                 "it is not on any client host",
                 Command("integration list", cluster=None),
             )
         # Passwords are read here, because a prompt cannot be shared by threads.
-        access = {name: self._access(one, password_file) for name, one in chosen.items()}
-        done = dict(
-            each([*chosen], lambda name: self._check(chosen[name], access[name]), clock=clock, deadline=deadline)
+        logins = {name: self._prepare_login(integration, password_file) for name, integration in selected.items()}
+        outcomes = dict(
+            each(
+                [*selected],
+                lambda name: self._check_on_host(selected[name], logins[name]),
+                clock=clock,
+                deadline=deadline,
+            )
         )
-        checked = [
-            _unread(one.host, one, outcome.error) if isinstance(outcome := done[name], Failed) else outcome.value
-            for name, one in chosen.items()
+        results = [
+            _unread_result(integration.host, integration, outcome.error)
+            if isinstance(outcome := outcomes[name], Failed)
+            else outcome.value
+            for name, integration in selected.items()
         ]
-        silent = (_unread(host, None, error) for host, error in listing.unread.items())
-        return [*(_with_limits(one, checked) for one in checked), *silent]
+        unread_hosts = (_unread_result(host, None, error) for host, error in listing.unread.items())
+        return [*(_add_limit_findings(result, results) for result in results), *unread_hosts]
 
-    def _access(self, one: Integration, password_file: str) -> ServiceLogin | HsmctlError:
+    def _prepare_login(self, integration: Integration, password_file: str) -> ServiceLogin | HsmctlError:
+        """Return the HSMs and the login for reading the integration's keys, or the error that prevents it.
+
+        The login is None if the service has its own crypto user, whose PIN is then taken from the host. Oracle is the
+        exception, because hsmctl stores no PIN for it.
+        """
         try:
-            replicas = find_replicas(self.connection, one.cluster_id, one.token)
-            own = self.connection.login_entry(replicas[0]).user
-            on_host = own and own != one.crypto_user and one.product is not Product.ORACLE
+            replicas = find_replicas(self.connection, integration.cluster_id, integration.token)
+            context_user = self.connection.login_entry(replicas[0]).user
+            uses_host_pin = (
+                context_user and context_user != integration.crypto_user and integration.product is not Product.ORACLE
+            )
             return ServiceLogin(
-                replicas, None if on_host else login_of(self.connection, replicas[0], one.crypto_user, password_file)
+                replicas,
+                None
+                if uses_host_pin
+                else login_of(self.connection, replicas[0], integration.crypto_user, password_file),
             )
         except Interrupted:
             raise
         except HsmctlError as error:
             return error
 
-    def _check(self, one: Integration, access: ServiceLogin | HsmctlError) -> CheckedIntegration:
-        with self.use(ServiceHosts).open(one.host) as host:
+    def _check_on_host(self, integration: Integration, access: ServiceLogin | HsmctlError) -> CheckedIntegration:
+        with self.use(ServiceHosts).open(integration.host) as host:
             host.check_root()
-            inspection = IntegrationInspection(self.connection, host, one, access)
-            return CheckedIntegration(one.host, one, tuple(inspection.findings()), inspection.service)
+            inspection = IntegrationInspection(self.connection, host, integration, access)
+            return CheckedIntegration(integration.host, integration, tuple(inspection.findings()), inspection.service)
 
 
-def _unread(host: str, one: Integration | None, error: HsmctlError) -> CheckedIntegration:
-    return CheckedIntegration(host, one, (unread("host", error),))
+def _unread_result(host: str, integration: Integration | None, error: HsmctlError) -> CheckedIntegration:
+    return CheckedIntegration(host, integration, (unread("host", error),))
 
 
-def _with_limits(checked: CheckedIntegration, everything: Sequence[CheckedIntegration]) -> CheckedIntegration:
-    """Add the findings about limits, which all integrations of a cluster share."""
-    one = checked.integration
-    if not (one and one.cluster_id and one.unit and checked.service):
-        return checked
-    beside = [other for other in everything if other.integration and other.integration.cluster_id == one.cluster_id]
-    others = sum(
-        host_checks.connections_of(other.service) for other in beside if other.service and other is not checked
+def _add_limit_findings(result: CheckedIntegration, all_results: Sequence[CheckedIntegration]) -> CheckedIntegration:
+    """Add the findings about the limits on connections and sessions to the result of one integration.
+
+    All integrations of a cluster share its connections, so those of the others in `all_results` count too.
+    """
+    integration = result.integration
+    if not (integration and integration.cluster_id and integration.unit and result.service):
+        return result
+    same_cluster = [
+        other for other in all_results if other.integration and other.integration.cluster_id == integration.cluster_id
+    ]
+    other_connections = sum(
+        host_checks.connections_of(other.service) for other in same_cluster if other.service and other is not result
     )
-    return replace(checked, findings=(*checked.findings, *host_checks.limit_findings(checked.service, others)))
+    return replace(result, findings=(*result.findings, *host_checks.limit_findings(result.service, other_connections)))

@@ -1,4 +1,9 @@
-"""Fills in the written steps for a product, and checks what can be seen without access to its host."""
+"""Prepares the output of `integration guide`: set-up instructions with the values of a cluster.
+
+The guides cover products that hsmctl cannot configure itself, such as IIS and Vault; their text is in
+`rules/guides.py`. hsmctl has no access to the product's host, so it checks only the cluster, the crypto user and the
+keys. Each check gives a finding: a level, a message and a fix.
+"""
 
 from __future__ import annotations
 
@@ -22,35 +27,45 @@ from hsmctl.token.rules.pkcs11_uri import Uri
 
 
 class IntegrationGuides(Service):
-    """The guides for the clusters of a context."""
+    """Fills in the guide for a product, and checks the cluster that the product is to use."""
 
     def guide(
-        self, product: str, cluster: Cluster, given: GuideValues, password_file: str
+        self, product: str, cluster: Cluster, option_values: GuideValues, password_file: str
     ) -> tuple[tuple[GuideStep, ...], tuple[Finding, ...]]:
-        """Return the steps, and the state of the cluster, the crypto user and the keys."""
+        """Return the product's instructions, and findings about the cluster, the crypto user and the keys.
+
+        The keys are skipped if the crypto user is missing or unhealthy.
+
+        Args:
+            option_values: The values from the command line; the rest comes from the cluster and the context.
+            password_file: The file with the password of a crypto user other than the context's; empty to prompt for it.
+        """
         context = self.connection.context_of(cluster)
-        token = next((each for each in context.tokens if each.cluster == cluster.cluster_id), None)
+        token = next((entry for entry in context.tokens if entry.cluster == cluster.cluster_id), None)
         values = replace(
-            given,
+            option_values,
             addresses=tuple(filter(None, (hsm.address or hsm.address6 for hsm in cluster.active_hsms))),
             customer_ca=str(context.customer_ca or ""),
-            crypto_user=given.crypto_user or (token or context).user or "USER",
+            crypto_user=option_values.crypto_user or (token or context).user or "USER",
             token_label=token.label if token else "",
         )
         labels = vault_labels(values.key) if product == "vault" else tuple(filter(None, [values.key]))
-        user = self._user(cluster, values.crypto_user)
-        keys = (
-            self._keys(cluster, values.crypto_user, password_file, labels)
-            if labels and user.level is not FindingLevel.BAD
+        user_finding = self._check_user(cluster, values.crypto_user)
+        key_findings = (
+            self._check_keys(cluster, values.crypto_user, password_file, labels)
+            if labels and user_finding.level is not FindingLevel.BAD
             else ()
         )
         size = intended_size(self.connection.context_of(cluster))
-        return tuple(GUIDES[product](values)), (cluster_finding(cluster, size), user, *keys)
+        return tuple(GUIDES[product](values)), (cluster_finding(cluster, size), user_finding, *key_findings)
 
-    def _user(self, cluster: Cluster, name: str) -> Finding:
+    def _check_user(self, cluster: Cluster, name: str) -> Finding:
+        """Check that the crypto user exists, is not locked, and is the same on all HSMs."""
         try:
             with self.connection.console.open(cluster.cluster_id) as console:
-                user = next((each for each in console.users() if each.name.lower() == name.lower()), None)
+                user = next(
+                    (listed_user for listed_user in console.users() if listed_user.name.lower() == name.lower()), None
+                )
         except HsmctlError as error:
             return unread("crypto user", error)
         if user is None or user.role == Role.ADMIN:
@@ -62,16 +77,21 @@ class IntegrationGuides(Service):
             )
         return ok("crypto user", f"{name} exists and is not locked")
 
-    def _keys(self, cluster: Cluster, user: str, password_file: str, labels: Sequence[str]) -> Iterator[Finding]:
+    def _check_keys(self, cluster: Cluster, user: str, password_file: str, labels: Sequence[str]) -> Iterator[Finding]:
+        """Log in as the user, and check that every HSM has a secret or private key with each label."""
         try:
             replicas = find_replicas(self.connection, cluster.cluster_id, "")
             login = login_of(self.connection, replicas[0], user, password_file)
             names = tuple(KeyName(text=label, uri=Uri(label=label.encode())) for label in labels)
-            hsm = ServiceKeys(self.connection, replicas, login, names)
-            secret = (each for each in hsm.listed if each.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE))
-            found = [each for each in secret if text(each.label) in labels]
-            yield from hsm.presence(found)
-            for label in sorted(set(labels) - {text(each.label) for each in found}):
+            service_keys = ServiceKeys(self.connection, replicas, login, names)
+            secret_or_private = (
+                identity
+                for identity in service_keys.listed
+                if identity.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE)
+            )
+            matching_keys = [identity for identity in secret_or_private if text(identity.label) in labels]
+            yield from service_keys.presence(matching_keys)
+            for label in sorted(set(labels) - {text(identity.label) for identity in matching_keys}):
                 yield warn("key", f"{user} has no key {label}", "follow the steps, then run this command again")
         except Interrupted:
             raise

@@ -1,4 +1,9 @@
-"""Completes an integration with what its host has: the product's folder, its user, and the library."""
+"""Fills in the settings of an integration that depend on what is installed on its host.
+
+An `Integration` describes a server or program (the product) that uses keys on an HSM. While `plans.py` plans
+`integration apply`, it calls these functions to add the product's folder, service and user, and the path of the HSM
+library. Both return a changed copy, and write nothing to the host.
+"""
 
 from __future__ import annotations
 
@@ -13,28 +18,30 @@ from hsmctl.integration.rules.oracle import homes_in
 
 
 def with_product(integration: Integration, host: ServiceHost) -> Integration:
-    """Add the folder, the service and the user of the product.
+    """Return the integration with the configuration folder, service and user of its product.
 
-    Raises:
-        Conflict: the product is not installed.
-        UsageError: a value cannot be found out.
+    Raises Conflict if the product is not installed, and UsageError if the user or ORACLE_HOME cannot be detected.
     """
     if integration.product in LAYOUTS:
-        return _with_server(integration, host)
+        return _add_server_settings(integration, host)
     if integration.product is Product.ORACLE:
-        return replace(integration, home=integration.home or _oracle_home(host), user=integration.user or "oracle")
+        return replace(
+            integration, home=integration.home or _detect_oracle_home(host), user=integration.user or "oracle"
+        )
     if not integration.user:
         raise UsageError("no service account given", "hsmctl must know which account may read the PIN", "--user NAME")
     return integration
 
 
 def with_library(integration: Integration, library: HsmLibrary, software: HostSoftware) -> Integration:
-    """Add the library, its file, and what its configuration needs to know about the host."""
-    usual = f"{software.sdk}/lib/libcloudhsm_pkcs11.so" if integration.token else software.find("*/libsofthsm2.so")
+    """Return the integration with the library, the path of its module, and the host's OpenSSL and Java settings."""
+    default_module = (
+        f"{software.sdk}/lib/libcloudhsm_pkcs11.so" if integration.token else software.find("*/libsofthsm2.so")
+    )
     return replace(
         integration,
         library=library,
-        module=software.find(NEEDS[library].file) if NEEDS[library].from_aws else integration.module or usual,
+        module=software.find(NEEDS[library].file) if NEEDS[library].from_aws else integration.module or default_module,
         systemd=software.systemd,
         openssl_file=software.openssl_file,
         openssl_section=software.openssl_section,
@@ -42,20 +49,25 @@ def with_library(integration: Integration, library: HsmLibrary, software: HostSo
     )
 
 
-def _with_server(integration: Integration, host: ServiceHost) -> Integration:
-    homes = [integration.home] if integration.home else [each.home for each in LAYOUTS[integration.product]]
-    places = {main_file(placed): placed for placed in (replace(integration, home=home) for home in homes)}
-    files = host.files.read([*places, *(layout_of(each).defaults for each in places.values())])
-    found = next((placed for path, placed in places.items() if path in files), None)
-    if found is None:
+def _add_server_settings(integration: Integration, host: ServiceHost) -> Integration:
+    """Find the server's main configuration file, and add its folder, its service and the user of its workers.
+
+    A user that the configuration names takes precedence over the integration's user and the package's default.
+    """
+    homes = [integration.home] if integration.home else [layout.home for layout in LAYOUTS[integration.product]]
+    candidates = {main_file(candidate): candidate for candidate in (replace(integration, home=home) for home in homes)}
+    files = host.files.read([*candidates, *(layout_of(candidate).defaults for candidate in candidates.values())])
+    installed = next((candidate for path, candidate in candidates.items() if path in files), None)
+    if installed is None:
         what = f"{integration.product} is not installed on {integration.host}"
-        raise Conflict(what, f"there is no {' or '.join(places)}", "install its package")
-    layout = layout_of(found)
-    configured = configured_user("\n".join(file.content for file in files.values()))
-    return replace(found, unit=found.unit or layout.unit, user=configured or found.user or layout.user)
+        raise Conflict(what, f"there is no {' or '.join(candidates)}", "install its package")
+    layout = layout_of(installed)
+    worker_user = configured_user("\n".join(file.content for file in files.values()))
+    return replace(installed, unit=installed.unit or layout.unit, user=worker_user or installed.user or layout.user)
 
 
-def _oracle_home(host: ServiceHost) -> str:
+def _detect_oracle_home(host: ServiceHost) -> str:
+    """Return the only ORACLE_HOME in /etc/oratab; raise UsageError if there is none or more than one."""
     homes = homes_in(host.files.read(["/etc/oratab"]).get("/etc/oratab", HostFile()).content)
     if len(homes) != 1:
         raise UsageError(

@@ -1,4 +1,10 @@
-"""Runs the steps of an integration on its host. Each can be repeated; if the host refuses one, all are taken back."""
+"""Runs the steps of `integration apply` and `integration remove` that change the client host.
+
+An integration is a server or program that uses keys on an HSM; its record is the JSON file on the host that holds its
+settings. `plans.py` connects to the host and runs a `ServiceHostStep` for each step of the plan: back up the files,
+write them, test the configuration, restart the service, and check a TLS handshake. Every step can be repeated after an
+interruption. If one fails on the host, the files and the service are rolled back.
+"""
 
 from __future__ import annotations
 
@@ -51,29 +57,29 @@ _TOMCAT_START_SECONDS = 180.0
 
 
 def handshake_findings(host: ServiceHost, integration: Integration) -> list[Finding]:
-    """Whether the server completes a TLS handshake with each key."""
+    """Check that the server completes a TLS handshake with each key of the integration."""
     try:
-        served = read_certificates(host.handshakes(integration), "the answer of the server")
+        served_certificates = read_certificates(host.handshakes(integration), "the answer of the server")
     except Conflict as error:
         return [bad("handshake", str(error), integration.command("apply") + f"; see the log of {integration.unit}")]
-    return [handshake_finding(integration, key, served) for key in integration.keys]
+    return [handshake_finding(integration, key, served_certificates) for key in integration.keys]
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceHostStep:
-    """One step on a connected host."""
+    """Runs one step of a plan on a host that is already connected."""
 
     connection: Connection
     host: ServiceHost
     change: IntegrationChange
+    """The integration's settings before and after the plan."""
     step: Step
 
     def run(self) -> None:
-        """Run the step.
+        """Run the step, and roll back the change if it fails on the host.
 
-        Raises:
-            Conflict: this is not the host of the plan.
-            OperationFailed: the host refused, and the earlier state was put back.
+        Raises Conflict if the host or its record is not the one that was planned for, or if the backup cannot be made
+        or deleted. Raises OperationFailed if another step failed and the earlier state was restored.
         """
         self._check_host()
         try:
@@ -82,62 +88,69 @@ class ServiceHostStep:
             if self.step.action in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED):
                 raise
             if not self._may_have_written():
-                self._discard(self.change.before)
+                self._delete_backup(self.change.before)
                 raise OperationFailed(error.what, error.why, error.hint) from error
-            raise OperationFailed(error.what, error.why, self._take_back()) from error
+            raise OperationFailed(error.what, error.why, self._roll_back()) from error
 
     def save(self) -> None:
-        """Keep a copy of every file that can change."""
+        """Back up every file that the change can touch, in a private folder on the host."""
         self.host.files.save(self.change.paths, self.change.saved)
 
     def copy_lab_keys(self) -> None:
-        """Give the service's user its own copy of the lab's keys."""
-        one = self.change.integration
-        user = CloneUser(owner=one.user, cluster_id=one.cluster_id, pin=self._keys().pin)
-        self.connection.use(LabRunner).clone_for(one.name, one.lab_folder, user)
+        """Give the service's user its own copy of the keys of the lab, hsmctl's emulated cluster."""
+        integration = self.change.integration
+        user = CloneUser(owner=integration.user, cluster_id=integration.cluster_id, pin=self._open_keys().pin)
+        self.connection.use(LabRunner).clone_for(integration.name, integration.lab_folder, user)
 
     def write(self) -> None:
-        """Write the files. Those of others are read again first, so that changes since the plan stay."""
+        """Write or delete the integration's files.
+
+        Files that hsmctl only edits are read again first, so that changes made since the plan are kept.
+        """
         change = self.change
         after = self.change.after
         files = self.host.files
-        one = change.integration
+        integration = change.integration
         parts = parts_of(None)
-        installed = self._installed()
+        installed = self._read_installed_record()
         if after:
-            hsm = self._keys()
+            service_keys = self._open_keys()
             values = token_values(self.connection, self.host, after)
             check_text(after, values)
-            references = hsm.references(after.keys) if after.library in BY_REFERENCE else None
-            parts = parts_of(after, hsm.pin, values, references)
-        present = files.read(change.paths, dangling=True)
-        required(*NO_FILE_REPLACED, [foreign_finding(one, foreign_files(one, parts, installed, present))]).check()
+            references = service_keys.references(after.keys) if after.library in BY_REFERENCE else None
+            parts = parts_of(after, service_keys.pin, values, references)
+        host_files = files.read(change.paths, dangling=True)
+        required(
+            *NO_FILE_REPLACED, [foreign_finding(integration, foreign_files(integration, parts, installed, host_files))]
+        ).check()
         self._check_sites(installed)
-        files.write(file_changes(one.name, own_parts(change.before, present), parts, present))
-        self._run(key_store_commands(after) if after else ())
+        files.write(file_changes(integration.name, own_parts(change.before, host_files), parts, host_files))
+        self._run_commands(key_store_commands(after) if after else ())
 
     def test(self) -> None:
-        """Run the product's own tests."""
-        self._run(self.change.tests)
+        """Run the product's configuration tests, such as `nginx -t`."""
+        self._run_commands(self.change.tests)
 
     def restart(self) -> None:
         """Restart, reload or stop the service."""
         self._check_sites(self.change.after)
-        self._run(service_commands(self.change.integration, RestartInputs.of(self.step.inputs).verb))
+        self._run_commands(service_commands(self.change.integration, RestartInputs.of(self.step.inputs).verb))
 
     def check(self) -> None:
-        """Wait until the server uses each key."""
-        one = self.change.integration
+        """Wait until the server completes a TLS handshake with each key; raise Conflict on timeout."""
+        integration = self.change.integration
         clock = self.connection.clock
-        deadline = clock.monotonic() + (_TOMCAT_START_SECONDS if one.product is Product.TOMCAT else _START_SECONDS)
-        while failed := [each.says for each in handshake_findings(self.host, one) if each.fix]:
+        deadline = clock.monotonic() + (
+            _TOMCAT_START_SECONDS if integration.product is Product.TOMCAT else _START_SECONDS
+        )
+        while failures := [finding.says for finding in handshake_findings(self.host, integration) if finding.fix]:
             if clock.monotonic() >= deadline:
-                raise Conflict(failed[0])
+                raise Conflict(failures[0])
             clock.sleep(0.5)
 
     def finish(self) -> None:
-        """Delete the copies, and note which keys and certificates are in use."""
-        self._discard(self.change.after)
+        """Delete the backup, record the keys in use in the journal, and note the certificates for `status`."""
+        self._delete_backup(self.change.after)
         self.connection.journal.append(
             REMOVED if self.change.removes else APPLIED, journal_fields(self.change.integration)
         )
@@ -148,69 +161,101 @@ class ServiceHostStep:
                 note_certificates(self.connection, cluster_id, host_name, records_on(self.host, host_name))
 
     def _check_host(self) -> None:
-        """A resumed operation can meet another machine of the same name, or the work of another operator."""
-        change = self.change
-        one = self.change.integration
-        began = self.step.action not in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED)
-        if began and not self.host.files.read([change.saved]):
-            hint = "resume the operation with the context that started it, or abandon it"
-            raise Conflict(f"{one.host} does not have the files that the operation saved", f"no {change.saved}", hint)
-        if self._installed() not in (change.before, change.after):
-            hint = "abandon the operation, and run the command again"
-            raise Conflict(f"{one} has changed", "its record has changed since the plan was made", hint)
+        """Raise Conflict if the host lacks this operation's backup, or has a record that the plan does not expect.
 
-    def _installed(self) -> Integration | None:
-        """The record on the host; it is the plan's own if the two are written alike."""
-        one = self.change.integration
+        A resumed operation can reach another machine of the same name, or find that another operator has changed the
+        integration.
+        """
+        change = self.change
+        integration = self.change.integration
+        needs_backup = self.step.action not in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED)
+        if needs_backup and not self.host.files.read([change.saved]):
+            hint = "resume the operation with the context that started it, or abandon it"
+            raise Conflict(
+                f"{integration.host} does not have the files that the operation saved", f"no {change.saved}", hint
+            )
+        if self._read_installed_record() not in (change.before, change.after):
+            hint = "abandon the operation, and run the command again"
+            raise Conflict(f"{integration} has changed", "its record has changed since the plan was made", hint)
+
+    def _read_installed_record(self) -> Integration | None:
+        """Read the integration's record from the host; return None if there is none.
+
+        If it has the same JSON as the plan's old or new record, the plan's object is returned, so that the two compare
+        equal.
+        """
+        integration = self.change.integration
         path = self.change.integration.path(RECORD)
         file = self.host.files.read([path]).get(path)
-        found = replace(parse_record(file.content, f"{path} on {one.host}"), host=one.host) if file else None
-        planned = (each for each in (self.change.before, self.change.after) if each and found)
-        return next((each for each in planned if found and record_of(each) == record_of(found)), found)
+        host_record = (
+            replace(parse_record(file.content, f"{path} on {integration.host}"), host=integration.host)
+            if file
+            else None
+        )
+        planned_records = (record for record in (self.change.before, self.change.after) if record and host_record)
+        return next(
+            (record for record in planned_records if host_record and record_of(record) == record_of(host_record)),
+            host_record,
+        )
 
     def _may_have_written(self) -> bool:
-        """The record is written first, so no file has changed while the host has the earlier one."""
+        """Return whether files may have changed by the time this step failed.
+
+        The record is written first, so no file has changed while the host still has the old record. That test does not
+        work for a removal, or for a repair, in which the old and the new record are the same.
+        """
         change = self.change
         before_test = self.step.action in (IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
-        early = before_test and not change.removes
-        repairs = change.before and record_of(change.before) == record_of(change.integration)
-        return not early or self._installed() != change.before or bool(repairs)
+        failed_early = before_test and not change.removes
+        is_repair = change.before and record_of(change.before) == record_of(change.integration)
+        return not failed_early or self._read_installed_record() != change.before or bool(is_repair)
 
     def _check_sites(self, installed: Integration | None) -> None:
+        """Raise an error if the integration's site would take requests from another site of the same server."""
         if (after := self.change.after) and after.product in SERVERS:
             required(*NO_SITE_HIDDEN, [other_sites(self.host, after, installed).finding()]).check()
 
-    def _take_back(self) -> str:
-        """Put back the files and the state of the service; returns what the operator must know."""
+    def _roll_back(self) -> str:
+        """Restore the files, the token's certificates and the service; return a hint for the operator."""
         change = self.change
-        one = self.change.integration
+        integration = self.change.integration
         self._restore_files()
-        told = "the previous files were restored; fix the cause and run the command again"
+        hint = "the previous files were restored; fix the cause and run the command again"
         try:
             self._restore_token()
             if self.step.action in (IntegrationAction.RESTART_SERVICE, IntegrationAction.CHECK_SERVICE):
-                self._run(service_commands(one, "restart" if change.running else "stop"))
+                self._run_commands(service_commands(integration, "restart" if change.running else "stop"))
         except Conflict as error:
-            told = f"the previous files were restored, but the service may be down: {error}"
-        self._discard(change.before)
-        return told
+            hint = f"the previous files were restored, but the service may be down: {error}"
+        self._delete_backup(change.before)
+        return hint
 
     def _restore_files(self) -> None:
-        """A new PIN of the same user stays: with the earlier one the service would lock that user."""
+        """Restore the files from the backup, but keep what others have changed in the meantime.
+
+        A new PIN of the same crypto user is kept too, because the service would lock that user with the old PIN.
+        """
         before = self.change.before
-        one = self.change.integration
+        integration = self.change.integration
         files = self.host.files
-        present = files.read(self.change.paths)
-        pin = present.get(one.path("pin"))
-        foreign = foreign_files(one, parts_of(one), one, present)
-        files.restore(["" if path in foreign else path for path in self.change.paths], self.change.saved)
-        if edits := edits_since(one.name, parts_of(one), parts_of(before), present, files.read(self.change.paths)):
+        host_files = files.read(self.change.paths)
+        pin = host_files.get(integration.path("pin"))
+        foreign_paths = foreign_files(integration, parts_of(integration), integration, host_files)
+        files.restore(["" if path in foreign_paths else path for path in self.change.paths], self.change.saved)
+        if edits := edits_since(
+            integration.name, parts_of(integration), parts_of(before), host_files, files.read(self.change.paths)
+        ):
             files.write(edits)
-        if pin and before and len({(each.cluster_id or each.token, each.crypto_user) for each in (before, one)}) == 1:
+        if (
+            pin
+            and before
+            and len({(version.cluster_id or version.token, version.crypto_user) for version in (before, integration)})
+            == 1
+        ):
             values = {**before.variables, **stored_values(self.host, before)}
-            without = parts_of(before, values=values)
-            with_pin = [part for part in parts_of(before, pin.content, values) if part not in without]
-            files.write(file_changes(one.name, (), with_pin, files.read(self.change.paths)))
+            parts_without_pin = parts_of(before, values=values)
+            parts_with_pin = [part for part in parts_of(before, pin.content, values) if part not in parts_without_pin]
+            files.write(file_changes(integration.name, (), parts_with_pin, files.read(self.change.paths)))
 
     def _restore_token(self) -> None:
         """Put back the certificates that the plan replaced on the token."""
@@ -218,20 +263,26 @@ class ServiceHostStep:
         after = self.change.after
         if before and after and before.library is HsmLibrary.SUNPKCS11:
             for key in (old for old in before.keys if any(old.identity == new.identity for new in after.keys)):
-                self._keys().store_certificates(key)
+                self._open_keys().store_certificates(key)
 
-    def _discard(self, stays: Integration | None) -> None:
-        one = self.change.integration
+    def _delete_backup(self, remaining: Integration | None) -> None:
+        """Delete the backup, hsmctl's empty folders, and a copy of the lab's keys that is no longer needed.
+
+        Args:
+            remaining: The integration that stays on the host; None if there is none.
+        """
+        integration = self.change.integration
         # The lab refuses a folder that has other content, which must stay.
-        copied = one.lab_folder and self.step.action != IntegrationAction.COPY_LAB_KEYS
-        lab = [one.lab_folder] if copied and not (stays and stays.lab_folder) else []
-        self.host.files.discard([self.change.saved, *lab], own_folders(one))
+        copied = integration.lab_folder and self.step.action != IntegrationAction.COPY_LAB_KEYS
+        lab_folders = [integration.lab_folder] if copied and not (remaining and remaining.lab_folder) else []
+        self.host.files.discard([self.change.saved, *lab_folders], own_folders(integration))
 
-    def _keys(self) -> ServiceKeys:
-        """The keys, after a login, so that no wrong password reaches the host."""
+    def _open_keys(self) -> ServiceKeys:
+        """Log in and return the service's keys. The login ensures that no wrong password is written to the host."""
         return planned_keys(self.connection, self.change)
 
-    def _run(self, commands: Iterable[HostCommand]) -> None:
+    def _run_commands(self, commands: Iterable[HostCommand]) -> None:
+        """Run the commands on the host, with the values of the token's variables redacted from their errors."""
         with redacted_values(self.connection, self.host, self.change.integration):
             for command in commands:
                 self.host.run(command)

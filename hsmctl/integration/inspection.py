@@ -1,4 +1,10 @@
-"""Checks one integration. hsmctl itself uses no key: the server signs the handshakes, as for any other client."""
+"""Checks one integration: a server or program on a client host that uses keys on an HSM.
+
+`checks.py` connects to the host and collects `IntegrationInspection.findings`. The checks cover the PIN, the files that
+hsmctl wrote, the cluster, the keys and certificates, and the running service. Each gives a finding that is ok, a
+warning, bad or unknown. hsmctl never uses a key itself: the server signs the test handshakes, as it does for any other
+client.
+"""
 
 from __future__ import annotations
 
@@ -31,195 +37,255 @@ from hsmctl.token.rules.key import Identity, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
 
 _KEY_FOLDERS = ("/etc/ssl", "/etc/pki", "/etc/hsmctl")
+"""The folders on the host that are searched for unencrypted copies of the private keys."""
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceLogin:
-    """How to read the keys of an integration."""
+    """The HSMs or the token that hold an integration's keys, and the login for them."""
 
     replicas: tuple[Replica, ...]
     login: Login | None
-    """None if only the host has the password."""
+    """None if hsmctl does not have the password, and must use the PIN that is stored on the host."""
 
 
 @dataclass(frozen=True)
 class IntegrationInspection:
-    """The check of one integration on its connected host."""
+    """Checks one integration on a host that is already connected."""
 
     connection: Connection
     host: ServiceHost
     one: Integration
+    """The integration to check, as its record on the host describes it."""
     access: ServiceLogin | HsmctlError
+    """Where and how to log in, or the error that prevented finding that out."""
 
     def findings(self) -> Iterator[Finding]:
-        """Causes first, then what follows from them."""
-        one = self.one
-        around = Surroundings(self.connection, self.host, self.one)
-        foreign = foreign_files(one, self._parts, one, self._present)
-        files = [*self._login(), *([foreign_finding(one, foreign)] if foreign else [])]
-        files += host_checks.file_findings(one, self._parts, self._files)
-        files += host_checks.rights_findings(one, self._parts, self._files)
-        yield from files
-        if one.token and one.variables:
-            says = f"every user can read the values of {', '.join(one.variables)} in {one.path(RECORD)}"
-            yield warn("rights", says, one.command("apply") + "; then change those that are secret")
-        yield from _or_unread("access", lambda: self._access(around.needed_files()))
-        yield from around.findings()
-        if one.product is Product.ORACLE:
-            yield self._library_copy()
-        if not isinstance(self._hsm, HsmctlError):
-            hsm = self._hsm
-            yield from _or_unread(
-                "key", lambda: (self._master_keys if one.product is Product.ORACLE else self._keys)(hsm)
+        """Run all checks and yield their findings, ordered so that causes come before their effects."""
+        integration = self.one
+        surroundings = Surroundings(self.connection, self.host, self.one)
+        foreign_paths = foreign_files(integration, self._expected_parts, integration, self._files_and_broken_links)
+        file_findings = [*self._check_pin(), *([foreign_finding(integration, foreign_paths)] if foreign_paths else [])]
+        file_findings += host_checks.file_findings(integration, self._expected_parts, self._files)
+        file_findings += host_checks.rights_findings(integration, self._expected_parts, self._files)
+        yield from file_findings
+        if integration.token and integration.variables:
+            message = (
+                f"every user can read the values of {', '.join(integration.variables)} in {integration.path(RECORD)}"
             )
-        yield from self._tests(safe=worst(files) is FindingLevel.OK)
-        if one.unit:
-            yield host_checks.service_finding(one, self.service)
-        if one.product in SERVERS:
-            yield from _or_unread("other sites", lambda: other_sites(self.host, one, one).findings())
-            yield from handshake_findings(self.host, one)
+            yield warn("rights", message, integration.command("apply") + "; then change those that are secret")
+        yield from _run_check("access", lambda: self._check_file_access(surroundings.needed_files()))
+        yield from surroundings.findings()
+        if integration.product is Product.ORACLE:
+            yield self._check_library_copy()
+        if not isinstance(self._keys_or_error, HsmctlError):
+            service_keys = self._keys_or_error
+            yield from _run_check(
+                "key",
+                lambda: (self._check_master_keys if integration.product is Product.ORACLE else self._check_keys)(
+                    service_keys
+                ),
+            )
+        yield from self._check_next_start(safe=worst(file_findings) is FindingLevel.OK)
+        if integration.unit:
+            yield host_checks.service_finding(integration, self.service)
+        if integration.product in SERVERS:
+            yield from _run_check("other sites", lambda: other_sites(self.host, integration, integration).findings())
+            yield from handshake_findings(self.host, integration)
 
     @cached_property
     def service(self) -> ServiceState:
-        """The state of its service."""
+        """The state of the integration's service, read once from the host."""
         return self.host.service(self.one)
 
     @cached_property
-    def _present(self) -> Mapping[str, HostFile]:
+    def _files_and_broken_links(self) -> Mapping[str, HostFile]:
         return self.host.files.read([*paths_of(self.one), self.one.path(), self.one.lab_folder], dangling=True)
 
     @cached_property
     def _files(self) -> Mapping[str, HostFile]:
-        return {path: file for path, file in self._present.items() if not file.dangling}
+        """The integration's files and folders that exist on the host, by path."""
+        return {path: file for path, file in self._files_and_broken_links.items() if not file.dangling}
 
     @cached_property
     def _stored_pin(self) -> Secret:
         return Secret(self._files.get(self.one.path("pin"), HostFile()).content)
 
     @cached_property
-    def _parts(self) -> Sequence[FilePart]:
-        """The files for the PIN that the host has; `_login` says whether that is the right one."""
+    def _expected_parts(self) -> Sequence[FilePart]:
+        """The files and blocks of lines that hsmctl would write with the PIN that is stored on the host.
+
+        `_check_pin` reports whether that PIN is the right one.
+        """
         values = known_values(self.connection, self.host, self.one)
         return parts_of(self.one, self._stored_pin.reveal().rstrip("\r\n"), values)
 
     @cached_property
-    def _hsm(self) -> ServiceKeys | HsmctlError:
-        """The keys, after a login. The PIN of the host is tried only for a user whose password hsmctl does not have."""
+    def _keys_or_error(self) -> ServiceKeys | HsmctlError:
+        """The service's keys after a login, or the error that prevented reading them.
+
+        The PIN stored on the host is tried only if hsmctl does not have the user's password.
+        """
         if isinstance(self.access, HsmctlError):
             return self.access
         user, _, password = self._stored_pin.reveal().rstrip("\r\n").partition(":")
         if self.access.login is None and (user != self.one.crypto_user or not password):
             return Denied(self.one.path("pin"), f"it does not have the form {self.one.crypto_user}:PASSWORD")
         login = self.access.login or Login(user, Secret(password))
-        # Only the beginning of their labels is known of Oracle's master keys, and a token cannot search for that.
+        # Oracle's master keys are known only by a label prefix, which PKCS#11 cannot search for, so all are listed.
         names = None if self.one.product is Product.ORACLE else tuple(map(name_of, self.one.keys))
-        hsm = ServiceKeys(self.connection, self.access.replicas, login, names)
+        service_keys = ServiceKeys(self.connection, self.access.replicas, login, names)
         try:
-            _ = hsm.readings
+            _ = service_keys.readings
         except HsmctlError as error:
             return error
-        return hsm
+        return service_keys
 
-    def _login(self) -> Iterator[Finding]:
-        one = self.one
-        hsm = self._hsm
+    def _check_pin(self) -> Iterator[Finding]:
+        """Report a failed login, or else whether the PIN on the host is the one that the HSM accepted.
+
+        Oracle has no PIN on the host, so only a failed login is reported for it.
+        """
+        integration = self.one
+        keys_or_error = self._keys_or_error
         fix = self.one.command("apply")
-        if isinstance(hsm, HsmctlError):
-            if isinstance(hsm, Denied) and isinstance(self.access, ServiceLogin) and self.access.login is None:
-                yield bad("PIN", f"no login with the PIN on the host: {hsm}", fix)
-            yield unread("key", hsm)
-        elif one.product is Product.ORACLE:
+        if isinstance(keys_or_error, HsmctlError):
+            if (
+                isinstance(keys_or_error, Denied)
+                and isinstance(self.access, ServiceLogin)
+                and self.access.login is None
+            ):
+                yield bad("PIN", f"no login with the PIN on the host: {keys_or_error}", fix)
+            yield unread("key", keys_or_error)
+        elif integration.product is Product.ORACLE:
             return
-        elif self._stored_pin == Secret(hsm.pin):
+        elif self._stored_pin == Secret(keys_or_error.pin):
             yield ok("PIN", "the HSM accepts the PIN stored on the host")
         else:
-            yield bad("PIN", f"the HSM does not accept the PIN in {one.path('pin')}; a restart can lock the user", fix)
+            yield bad(
+                "PIN", f"the HSM does not accept the PIN in {integration.path('pin')}; a restart can lock the user", fix
+            )
 
-    def _access(self, needed: Sequence[str]) -> Iterator[Finding]:
-        one = self.one
-        own = [part for part in self._parts if isinstance(part, OwnFile) and part.path in self._files]
-        paths = [part.path for part in own if part.owner == one.user or (not part.secret and one.path() in part.path)]
-        yield host_checks.access_finding(one, self.host.closed_to(one.user, [*needed, *paths], one.lab_folder))
+    def _check_file_access(self, library_files: Sequence[str]) -> Iterator[Finding]:
+        """Check that the service's user can read the library's files and the integration's files meant for it."""
+        integration = self.one
+        own_files = [part for part in self._expected_parts if isinstance(part, OwnFile) and part.path in self._files]
+        paths = [
+            part.path
+            for part in own_files
+            if part.owner == integration.user or (not part.secret and integration.path() in part.path)
+        ]
+        yield host_checks.access_finding(
+            integration, self.host.closed_to(integration.user, [*library_files, *paths], integration.lab_folder)
+        )
 
-    def _keys(self, hsm: ServiceKeys) -> Iterator[Finding]:
-        one = self.one
-        yield from hsm.presence([key.identity for key in one.keys])
-        private = [key for key in one.keys if key.identity in hsm.listed and key.object_class == ObjectClass.PRIVATE]
-        public = {key.label: hsm.public_key(key) for key in private}
-        for key in private if one.product in CERTIFIED else ():
-            yield key_checks.signing_finding(hsm.listed[key.identity])
-            yield from _or_unread("certificate", partial(self._certificate, key, public[key.label]))
-        if public:
-            folders = [folder for folder in (*_KEY_FOLDERS, one.home) if folder]
-            yield from key_checks.key_file_findings(public, self.host.key_files(folders), folders)
+    def _check_keys(self, service_keys: ServiceKeys) -> Iterator[Finding]:
+        """Check that each key is on every HSM, can sign, has a valid certificate, and has no copy in a file."""
+        integration = self.one
+        yield from service_keys.presence([key.identity for key in integration.keys])
+        private_keys = [
+            key
+            for key in integration.keys
+            if key.identity in service_keys.listed and key.object_class == ObjectClass.PRIVATE
+        ]
+        public_keys = {key.label: service_keys.public_key(key) for key in private_keys}
+        for key in private_keys if integration.product in CERTIFIED else ():
+            yield key_checks.signing_finding(service_keys.listed[key.identity])
+            yield from _run_check("certificate", partial(self._check_certificate, key, public_keys[key.label]))
+        if public_keys:
+            folders = [folder for folder in (*_KEY_FOLDERS, integration.home) if folder]
+            yield from key_checks.key_file_findings(public_keys, self.host.key_files(folders), folders)
 
-    def _certificate(self, key: ServiceKey, public_key: str) -> Iterator[Finding]:
+    def _check_certificate(self, key: ServiceKey, public_key: str) -> Iterator[Finding]:
+        """Check the certificate file on the host against the HSM's public key, and verify its chain."""
         path = self.one.path(f"{key.kind}.crt")
         installed = read_certificates(self._files.get(path, HostFile()).content, path)
         now = self.connection.clock.now()
         yield key_checks.certificate_finding(self.one, key, installed[0], public_key, now)
-        yield chain_finding(self.one, key, "".join(each.pem for each in installed), now)
+        yield chain_finding(self.one, key, "".join(certificate.pem for certificate in installed), now)
 
-    def _tests(self, *, safe: bool) -> Iterator[Finding]:
-        """Whether the service would start again. The tests log in with the PIN on the host, and run scripts as root."""
+    def _check_next_start(self, *, safe: bool) -> Iterator[Finding]:
+        """Run the product's configuration tests, to find out whether the service would start again.
+
+        Args:
+            safe: Whether the PIN, the files and their permissions passed their checks. If not, the tests are skipped,
+                because they log in with the PIN on the host and run scripts as root.
+        """
         tests = list(configuration_tests(self.one))
-        what = "next start"
+        check_name = "next start"
         if tests and not safe:
-            yield unknown(what, "skipped until the problems with the PIN, files or permissions are fixed")
+            yield unknown(check_name, "skipped until the problems with the PIN, files or permissions are fixed")
         elif tests:
             try:
                 with redacted_values(self.connection, self.host, self.one):
                     for test in tests:
                         self.host.run(test)
-                yield ok(what, f"no error from {' and '.join(dict.fromkeys(test.says for test in tests))}")
+                yield ok(check_name, f"no error from {' and '.join(dict.fromkeys(test.says for test in tests))}")
             except Conflict as error:
-                yield bad(what, str(error), "fix this before the service is restarted")
+                yield bad(check_name, str(error), "fix this before the service is restarted")
 
-    def _library_copy(self) -> Finding:
-        one = self.one
-        copy = oracle.library_copy(self.one)
-        installed = self.host.files.read([one.module]).get(one.module)
-        if installed and installed.content == self._files.get(copy, HostFile()).content:
-            return ok("library copy", f"{copy} is the installed library")
-        return bad("library copy", f"{copy} differs from {one.module}", one.command("apply") + "; restart the database")
-
-    def _master_keys(self, hsm: ServiceKeys) -> Iterator[Finding]:
-        one = self.one
-        keys = sorted(
-            name
-            for name in hsm.listed
-            if name.object_class is ObjectClass.SECRET and name.label.startswith(oracle.MASTER_KEY)
+    def _check_library_copy(self) -> Finding:
+        """Check that Oracle's copy of the PKCS#11 library is identical to the installed library."""
+        integration = self.one
+        copy_path = oracle.library_copy(self.one)
+        installed = self.host.files.read([integration.module]).get(integration.module)
+        if installed and installed.content == self._files.get(copy_path, HostFile()).content:
+            return ok("library copy", f"{copy_path} is the installed library")
+        return bad(
+            "library copy",
+            f"{copy_path} differs from {integration.module}",
+            integration.command("apply") + "; restart the database",
         )
-        seen = self._first_seen(keys)
-        for label in sorted(seen.keys() - {text(key.label) for key in keys}):
-            says = f"{label} was present on {seen[label]:%Y-%m-%d} but is no longer listed"
-            yield bad("master key", says, "do not stop the database, and keep all earlier backups of the cluster")
-        if not seen:
-            says = f"the crypto user has no key whose label begins with {text(oracle.MASTER_KEY)}"
-            yield bad("master key", says, oracle.next_statements(one.crypto_user)[0])
-        yield from hsm.presence(keys)
-        if keys and one.cluster_id:
-            yield oracle.backup_finding(max(seen.values()), self.connection.aws.plane.backups(one.cluster_id))
-        elif keys:
-            yield warn("backup", f"hsmctl cannot see backups of {one.token}", "check them with the vendor's tools")
 
-    def _first_seen(self, keys: Sequence[Identity]) -> Mapping[str, datetime]:
-        """When each master key of the database was first listed, by label; new ones are noted in the journal."""
+    def _check_master_keys(self, service_keys: ServiceKeys) -> Iterator[Finding]:
+        """Check that Oracle has a master key, that none has disappeared, and that a backup contains them all."""
+        integration = self.one
+        keys = sorted(
+            identity
+            for identity in service_keys.listed
+            if identity.object_class is ObjectClass.SECRET and identity.label.startswith(oracle.MASTER_KEY)
+        )
+        first_seen = self._record_first_seen(keys)
+        for label in sorted(first_seen.keys() - {text(key.label) for key in keys}):
+            message = f"{label} was present on {first_seen[label]:%Y-%m-%d} but is no longer listed"
+            yield bad("master key", message, "do not stop the database, and keep all earlier backups of the cluster")
+        if not first_seen:
+            message = f"the crypto user has no key whose label begins with {text(oracle.MASTER_KEY)}"
+            yield bad("master key", message, oracle.next_statements(integration.crypto_user)[0])
+        yield from service_keys.presence(keys)
+        if keys and integration.cluster_id:
+            yield oracle.backup_finding(
+                max(first_seen.values()), self.connection.aws.plane.backups(integration.cluster_id)
+            )
+        elif keys:
+            yield warn(
+                "backup", f"hsmctl cannot see backups of {integration.token}", "check them with the vendor's tools"
+            )
+
+    def _record_first_seen(self, keys: Sequence[Identity]) -> Mapping[str, datetime]:
+        """Note new master keys in the journal, and return when each known one was first seen, by label."""
         journal = self.connection.journal
         fields = journal_fields(self.one)
-        same = {"kind": MASTER_KEY_SEEN, **{name: fields[name] for name in ("integration", "cluster_id", "user")}}
+        record_filter = {
+            "kind": MASTER_KEY_SEEN,
+            **{name: fields[name] for name in ("integration", "cluster_id", "user")},
+        }
         records = journal.summary().records_of(MASTER_KEY_SEEN)
-        noted = (record for record in records if all(record.get(name) == same[name] for name in same))
-        seen = {str(record.get("label")): datetime.fromisoformat(str(record["at"])) for record in noted}
-        for label in {text(key.label) for key in keys} - seen.keys():
+        matching_records = (
+            record for record in records if all(record.get(name) == record_filter[name] for name in record_filter)
+        )
+        first_seen = {
+            str(record.get("label")): datetime.fromisoformat(str(record["at"])) for record in matching_records
+        }
+        for label in {text(key.label) for key in keys} - first_seen.keys():
             journal.append(MASTER_KEY_SEEN, {**fields, "label": label})
-            seen[label] = self.connection.clock.now()
-        return seen
+            first_seen[label] = self.connection.clock.now()
+        return first_seen
 
 
-def _or_unread(what: str, findings: Callable[[], Iterable[Finding]]) -> Iterator[Finding]:
-    """The findings, up to an error, which becomes the last one."""
+def _run_check(check_name: str, check: Callable[[], Iterable[Finding]]) -> Iterator[Finding]:
+    """Yield the findings of a check. An error ends it, and is yielded as a last finding of the level unknown."""
     try:
-        yield from findings()
+        yield from check()
     except HsmctlError as error:
-        yield unread(what, error)
+        yield unread(check_name, error)

@@ -1,4 +1,10 @@
-"""Chooses the keys of an integration, and plans and runs the steps for what they lack: the key, or a certificate."""
+"""Chooses the keys of an integration, and plans and runs the steps that create keys and certificates.
+
+An integration is a server or program on a client host that uses keys on an HSM. For `integration apply`, `plans.py`
+asks `KeyPlanner` for the keys, preconditions and steps of the plan, and later runs each step with `ServiceKeyStep`.
+`CERTIFIED` lists the products whose keys need a certificate. In a plan, an empty `ServiceKey.certificate` means that a
+step will issue or request it.
+"""
 
 from __future__ import annotations
 
@@ -41,94 +47,100 @@ _REQUEST_FILE = replace(CSR_FILE, mode=0o644, makes_folder=True, failure=Conflic
 
 @dataclass(frozen=True, kw_only=True)
 class ServiceKeyInputs(Inputs):
-    """Of a step for one key."""
+    """The stored inputs of a step that works on one key."""
 
     key: str
-    """Its label."""
+    """The label of the key."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class ServiceCertificateInputs(ServiceKeyInputs):
-    """Of a step that requests or issues a certificate; without a CA it is self-signed."""
+    """The stored inputs of a step that requests or issues a certificate. Without `ca_key` it is self-signed."""
 
     subject: str
     days: int
     path: str | None = None
-    """The file for the request."""
+    """The local file to which the certificate signing request is written."""
     ca_key: str | None = None
     ca_token: str | None = None
+    """The cluster or token that holds the CA's key; empty if it is where the service's keys are."""
     ca_certificate: str | None = None
+    """The CA's certificate, followed by any others, as PEM."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyPlanner:
-    """Plans the keys for one set of options."""
+    """Plans the keys and certificates that the options of `integration apply` ask for."""
 
     connection: Connection
     hsm: ServiceKeys
+    """The keys that the service's crypto user has on the HSM."""
     options: IntegrationOptions
 
     def with_keys(self, integration: Integration) -> Integration:
-        """Return the integration with its keys; a key whose certificate is still to be made has none.
+        """Return the integration with the keys of `--key` and `--generate`, or else with the keys that it has.
 
-        Raises:
-            UsageError: the options name no keys that go together.
-            Conflict: a key is missing or cannot be used, or a certificate is another key's.
+        A key whose certificate is still to be made has an empty one. Raises UsageError if the options name no key, or
+        keys that cannot be combined. Raises Conflict if a key is missing or unusable, or if the certificates belong to
+        another key.
         """
-        named = [self._find_key(integration, name) for name in self.options.keys]
-        keys = [*named, *(self._new_or_existing_key(integration, kind) for kind in self.options.generate)]
+        named_keys = [self._find_key(integration, name) for name in self.options.keys]
+        keys = [*named_keys, *(self._new_or_existing_key(integration, kind) for kind in self.options.generate)]
         keys = keys or [self._require_listed_key(key) for key in integration.keys]
         for key in keys:
             check_form("key label", key.label)
             check_algorithm(integration.library, key.label, key.algorithm)
         if integration.product in CERTIFIED:
-            _check_together(integration, keys)
-            keys = [self._with_certificate(integration, key) for key in keys]
+            _check_key_combination(integration, keys)
+            keys = [self._choose_certificate(integration, key) for key in keys]
         return replace(integration, keys=tuple(keys))
 
     def preconditions(self, integration: Integration) -> Iterator[Precondition]:
-        """Yield what must hold for the keys that exist."""
+        """Yield the checks that each existing key can sign and has a valid certificate and chain."""
         now = self.connection.clock.now()
-        for key in (each for each in integration.keys if each.identity in self.hsm.listed):
+        for key in (candidate for candidate in integration.keys if candidate.identity in self.hsm.listed):
             if integration.product in CERTIFIED:
                 yield required(
                     f"{key.label} can sign", f"cannot use {key.label}", [signing_finding(self.hsm.listed[key.identity])]
                 )
             if key.certificate:
-                own = read_certificates(key.certificate, f"the record of {integration}")[0]
-                found = certificate_finding(integration, key, own, self.hsm.public_key(key), now)
-                yield required(f"{key.label} has a valid certificate", f"{key.label} has no valid certificate", [found])
-                chain = chain_finding(integration, key, key.certificate, now)
+                leaf = read_certificates(key.certificate, f"the record of {integration}")[0]
+                leaf_finding = certificate_finding(integration, key, leaf, self.hsm.public_key(key), now)
+                yield required(
+                    f"{key.label} has a valid certificate", f"{key.label} has no valid certificate", [leaf_finding]
+                )
+                issuers_finding = chain_finding(integration, key, key.certificate, now)
                 yield required(
                     f"the chain of {key.label} has no invalid certificate",
                     f"the chain of {key.label} is not valid",
-                    [chain],
+                    [issuers_finding],
                 )
 
     def warnings(self, integration: Integration) -> Iterator[str]:
-        """Yield the issuers that are missing."""
-        for key in (each for each in integration.keys if each.certificate):
-            found = chain_finding(integration, key, key.certificate, self.connection.clock.now())
-            if found.level is FindingLevel.WARN:
-                yield f"{found.says} (" + found.fix + ")"
+        """Yield a warning for each certificate chain that lacks an issuer."""
+        for key in (candidate for candidate in integration.keys if candidate.certificate):
+            finding = chain_finding(integration, key, key.certificate, self.connection.clock.now())
+            if finding.level is FindingLevel.WARN:
+                yield f"{finding.says} (" + finding.fix + ")"
 
     def steps(self, integration: Integration) -> Iterator[Step]:
-        """Yield the steps for each key."""
+        """Yield the steps that create missing keys and certificates, and that store certificates for SunPKCS11."""
         for key in integration.keys:
             inputs = ServiceKeyInputs(key=key.label).stored()
             if key.identity not in self.hsm.listed:
                 says = f"create the {key.algorithm} key {key.label} in {integration.cluster_id or integration.token}"
                 yield Step(action=KeyAction.MAKE_KEY, says=says, inputs=inputs)
             if integration.product in CERTIFIED and not key.certificate:
-                yield self._certify(integration, key)
+                yield self._certificate_step(integration, key)
             if integration.library is HsmLibrary.SUNPKCS11 and not self.options.certificates.csr_folder:
                 says = f"store the certificate of {key.label} with the key, replacing any with the same label and id"
                 yield Step(action=IntegrationAction.STORE_CERTIFICATE, says=says, inputs=inputs)
 
     def _find_key(self, integration: Integration, name: str) -> ServiceKey:
+        """Find the private key with this name. The generic product `pkcs11` can also use a secret key."""
         classes = (ObjectClass.PRIVATE, ObjectClass.SECRET)[: 2 if integration.product is Product.PKCS11 else 1]
         listed = list(self.hsm.listed.values())
-        return _service_key(choose(self.hsm.key_name(name), listed, classes, self.hsm.replicas[0].name))
+        return _to_service_key(choose(self.hsm.key_name(name), listed, classes, self.hsm.replicas[0].name))
 
     def _require_listed_key(self, key: ServiceKey) -> ServiceKey:
         if key.identity not in self.hsm.listed:
@@ -137,7 +149,10 @@ class KeyPlanner:
         return key
 
     def _new_or_existing_key(self, integration: Integration, kind: str) -> ServiceKey:
-        """Return a new key; or the one that an earlier run created, so that the same command can be repeated."""
+        """Return the key for `--generate`: a new one to create, or the one that an earlier run created.
+
+        Reusing the key lets the operator repeat the same command.
+        """
         label = generated_label(integration, kind)
         if all(identity.label != label.encode() for identity in self.hsm.listed):
             key = ServiceKey(label=label, key_id=secrets.token_hex(8), algorithm=KEY_TYPES[kind])
@@ -148,12 +163,15 @@ class KeyPlanner:
             raise Conflict(f"label {label} is already in use", f"that key is {key.algorithm}", "name a key with --key")
         return key
 
-    def _with_certificate(self, integration: Integration, key: ServiceKey) -> ServiceKey:
+    def _choose_certificate(self, integration: Integration, key: ServiceKey) -> ServiceKey:
+        """Return the key with a certificate from `--cert`, with its current one, or without if one is to be made."""
         source = self.options.certificates
-        installed = next((each for each in integration.keys if each.identity == key.identity), key)
+        installed_key = next(
+            (current_key for current_key in integration.keys if current_key.identity == key.identity), key
+        )
         if source.files:
-            return self._from_files(key)
-        if not source.chosen and not installed.certificate:
+            return self._attach_certificate_from_files(key)
+        if not source.chosen and not installed_key.certificate:
             hint = "--ca-key KEY, --cert FILE, --csr-out FOLDER or --self-signed"
             raise UsageError(f"{key.label} has no certificate", "no certificate source was given", hint)
         if source.ca_key:
@@ -162,28 +180,34 @@ class KeyPlanner:
             )
         if source.chosen:
             return replace(key, certificate="", root="")
-        return replace(key, certificate=installed.certificate, root=installed.root)
+        return replace(key, certificate=installed_key.certificate, root=installed_key.root)
 
-    def _from_files(self, key: ServiceKey) -> ServiceKey:
+    def _attach_certificate_from_files(self, key: ServiceKey) -> ServiceKey:
+        """Return the key with the matching certificate of `--cert` that expires last, and with its issuers."""
         files = self.options.certificates.files
-        given = [each for name, data in files.items() for each in read_certificates(self._pem(name, data), name)]
-        public = self.hsm.public_key(key) if key.identity in self.hsm.listed else ""
-        if own := [each for each in given if each.public_key == public]:
-            last = max(own, key=lambda each: each.not_after)
-            issuers = "".join(each.pem for each in given if each not in own)
-            return with_chain(key, last.pem, issuers, self.connection.clock.now())
+        supplied = [
+            certificate
+            for name, data in files.items()
+            for certificate in read_certificates(self._extract_certificates(name, data), name)
+        ]
+        public_key = self.hsm.public_key(key) if key.identity in self.hsm.listed else ""
+        if matching := [certificate for certificate in supplied if certificate.public_key == public_key]:
+            longest_valid = max(matching, key=lambda certificate: certificate.not_after)
+            issuers = "".join(certificate.pem for certificate in supplied if certificate not in matching)
+            return with_chain(key, longest_valid.pem, issuers, self.connection.clock.now())
         why = f"every certificate in {', '.join(files)} belongs to another key"
         raise Conflict(f"no certificate for {key.label}", why, "--csr-out FOLDER writes a request for this key")
 
-    def _pem(self, name: str, data: bytes) -> str:
-        """Return only the certificates of a file, which may hold a private key too."""
+    def _extract_certificates(self, file_name: str, data: bytes) -> str:
+        """Return the certificates in a file's data as PEM, without the private key that it may also hold."""
         try:
-            found = KeyFormats().certificates(data)
+            certificates = KeyFormats().certificates(data)
         except UsageError as error:
-            raise UsageError(f"{name}: {error.what}", error.why, error.hint) from error
-        return "".join(ssl.DER_cert_to_PEM_cert(bytes(each.template["value"])) for each in found)
+            raise UsageError(f"{file_name}: {error.what}", error.why, error.hint) from error
+        return "".join(ssl.DER_cert_to_PEM_cert(bytes(certificate.template["value"])) for certificate in certificates)
 
-    def _certify(self, integration: Integration, key: ServiceKey) -> Step:
+    def _certificate_step(self, integration: Integration, key: ServiceKey) -> Step:
+        """Return the step that writes a certificate signing request (`--csr-out`) or issues the certificate."""
         source = self.options.certificates
         subject = source.subject or f"CN={next(iter(integration.server_names), integration.name)}"
         parse_subject(subject)
@@ -204,7 +228,10 @@ class KeyPlanner:
         return Step(action=IntegrationAction.ISSUE_CERTIFICATE, says=says, inputs=inputs.stored())
 
     def _ca_certificate(self, integration: Integration) -> str:
-        """Return the CA's certificate and then any others. It is looked up now, before any key is created."""
+        """Return the CA's certificate, followed by any others, as PEM.
+
+        It is looked up during planning, so that a missing certificate is noticed before any key is created.
+        """
         source = self.options.certificates
         connection = self.connection
         if not integration.server_names:
@@ -215,26 +242,27 @@ class KeyPlanner:
         certificates = connection.use(KeyCertificates)
         name = KeyName.parse(source.ca_key)
         if source.ca_certificate:
-            pem = self._pem("--ca-cert", source.ca_certificate)
-            _, own = certificates.of_key(
+            pem = self._extract_certificates("--ca-cert", source.ca_certificate)
+            _, matching = certificates.of_key(
                 replicas, name, KeyFormats().certificates(pem.encode()), seconds=seconds_left()
             )
-            first = ssl.DER_cert_to_PEM_cert(bytes(own.template["value"]))
-            return first + pem.replace(first, "")
+            matching_pem = ssl.DER_cert_to_PEM_cert(bytes(matching.template["value"]))
+            return matching_pem + pem.replace(matching_pem, "")
         return certificates.certificate_of_key(replicas, name, seconds=seconds_left())
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceKeyStep:
-    """One step for one key. Each can be repeated."""
+    """Runs one step of a plan for one key. Every step can be repeated after an interruption."""
 
     connection: Connection
     hsm: ServiceKeys
+    """The keys that the service's crypto user has on the HSM."""
     integration: Integration
     step: Step
 
     def create(self) -> StepResults:
-        """Create the key, unless an interrupted run has."""
+        """Create the key, unless an interrupted run has already created it."""
         if self._key.identity not in self.hsm.listed:
             self.hsm.generate(self._key)
         return {}
@@ -242,12 +270,12 @@ class ServiceKeyStep:
     def request(self) -> StepResults:
         """Write a certificate signing request on this machine."""
         path = Path(self._inputs.path or "")
-        write_output(path, _REQUEST_FILE, self._request())
+        write_output(path, _REQUEST_FILE, self._create_csr())
         return {f"{self._key.kind}_csr": str(path)}
 
     def issue(self) -> StepResults:
-        """Issue the certificate."""
-        pem = self._signed_by_ca(self._inputs.ca_key) if self._inputs.ca_key else self._self_signed()
+        """Issue the certificate, and return it as the step's result, from which later steps take it."""
+        pem = self._issue_with_ca(self._inputs.ca_key) if self._inputs.ca_key else self._issue_self_signed()
         return {f"{self._key.kind}.crt": pem.decode()}
 
     def store(self) -> StepResults:
@@ -255,7 +283,7 @@ class ServiceKeyStep:
         self.hsm.store_certificates(self._key)
         return {}
 
-    def _signed_by_ca(self, ca_key: str) -> bytes:
+    def _issue_with_ca(self, ca_key: str) -> bytes:
         """Sign the certificate with the CA's key, as the crypto user of the context."""
         inputs = self._inputs
         issuer = self.connection.use(CertificateIssuer)
@@ -263,9 +291,9 @@ class ServiceKeyStep:
         name = KeyName.parse(ca_key)
         order = CertificateOrder(days=inputs.days)
         ca_file = (inputs.ca_certificate or "").encode()
-        return issuer.issue(replicas, name, self._request(), order, ca_file=ca_file, seconds=seconds_left()).chain
+        return issuer.issue(replicas, name, self._create_csr(), order, ca_file=ca_file, seconds=seconds_left()).chain
 
-    def _self_signed(self) -> bytes:
+    def _issue_self_signed(self) -> bytes:
         hsm = self.hsm
         name = name_of(self._key)
         days = self._inputs.days
@@ -273,7 +301,7 @@ class ServiceKeyStep:
             hsm.replicas, name, self._subject, "", days, ca=False, seconds=seconds_left()
         )
 
-    def _request(self) -> bytes:
+    def _create_csr(self) -> bytes:
         hsm = self.hsm
         return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "", seconds=seconds_left())
 
@@ -304,12 +332,13 @@ def generated_label(integration: Integration, kind: str) -> str:
     return f"{integration.name}-{kind}"
 
 
-def _service_key(key: Key) -> ServiceKey:
+def _to_service_key(key: Key) -> ServiceKey:
     object_class, key_id, label = key.identity
     return ServiceKey(label=text(label), key_id=key_id.hex(), algorithm=key.algorithm, object_class=object_class)
 
 
-def _check_together(integration: Integration, keys: Sequence[ServiceKey]) -> None:
+def _check_key_combination(integration: Integration, keys: Sequence[ServiceKey]) -> None:
+    """Require at least one key, at most one of each type, different labels, and ids for SunPKCS11."""
     if not keys:
         raise UsageError(f"{integration.name} has no key", "no key was given", "--generate rsa, or --key KEY")
     if min(len({key.kind for key in keys}), len({key.label for key in keys})) < len(keys):

@@ -1,4 +1,10 @@
-"""Makes, changes and removes an integration: the plans, and how their steps are run."""
+"""Builds the plans of `integration apply` and `integration remove`, and dispatches their steps.
+
+An integration is a server or program (the product) on a client host that uses keys on an HSM. Its record, an
+`Integration`, is stored as JSON on that host, and all its files are derived from the record. Planning only reads: it
+merges the options into the record, inspects the host and the HSM, and returns steps, preconditions and warnings. Once
+the operator has confirmed, `IntegrationPlans.playbook` sends each step to `key_steps.py` or `host_steps.py`.
+"""
 
 from __future__ import annotations
 
@@ -44,9 +50,9 @@ from hsmctl.integration.service_keys import ServiceKeys, find_replicas, open_key
 from hsmctl.integration.surroundings import Surroundings
 from hsmctl.integration.token_environment import configured_values, token_values
 
-_LIBP11_PIN = 32
-"""The engine cuts a longer PIN, so every login would count as a wrong one."""
-_WITH_LOGIN = (*KEY_STEPS, IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
+_LIBP11_MAX_PIN_BYTES = 32
+"""The libp11 engine truncates a longer PIN, so that every login would fail."""
+_STEPS_THAT_LOG_IN = (*KEY_STEPS, IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
 _REQUIREMENTS = {
     "cluster": ("the cluster can be read", "cannot read the cluster"),
     "client": ("the CloudHSM client is configured", "the CloudHSM client is not configured correctly"),
@@ -57,11 +63,12 @@ _REQUIREMENTS = {
     "library": ("Oracle finds only one library", "Oracle may load the wrong library"),
     "wallet": ("the database has no other key store", "the database has another key store"),
 }
+"""The two texts of a precondition, by the name of its check: what must hold, and the problem if it does not."""
 
 
 @dataclass(frozen=True, slots=True)
 class PlannedIntegration:
-    """A plan with the changes of its files."""
+    """A plan, and the diff of each file that it changes."""
 
     plan: Plan
     differences: Mapping[str, str] = field(default_factory=dict)
@@ -72,111 +79,152 @@ class IntegrationPlans(Service):
     """Plans changes of integrations, and runs their steps."""
 
     def apply(self, options: IntegrationOptions) -> PlannedIntegration:
-        """Plan to make an integration, or to bring one to its record and these options.
+        """Plan to create an integration, or to update or repair one from its record and these options.
 
-        Raises:
-            UsageError: an option is missing or not valid.
-            Conflict: the host or a key does not allow it.
-            Denied: hsmctl is not root on the host, or the PIN was refused.
+        Raises UsageError if an option is missing or invalid, Conflict if the host or a key does not allow the change,
+        and Denied if hsmctl is not root on the host or the PIN was refused.
         """
         check_options(options)
-        name = self.use(IntegrationRecords).host_named(options.host)
-        with self.use(ServiceHosts).open(name) as host:
+        host_name = self.use(IntegrationRecords).host_named(options.host)
+        with self.use(ServiceHosts).open(host_name) as host:
             host.check_root()
-            present = records_on(host, name)
-            before = next((each for each in present if each.name == options.name), None)
-            integration = self._fitted(_wanted(replace(options, host=name), before), options, before, host)
-            _check_alone(integration, present)
-            hsm = open_keys(self.connection, integration, options.password_file)
+            host_records = records_on(host, host_name)
+            before = next((record for record in host_records if record.name == options.name), None)
+            integration = self._complete_settings(
+                _merge_options(replace(options, host=host_name), before), options, before, host
+            )
+            _check_no_clash(integration, host_records)
+            service_keys = open_keys(self.connection, integration, options.password_file)
             new_labels = (generated_label(integration, kind) for kind in options.generate)
-            keys = KeyPlanner(self.connection, hsm.with_names((*options.keys, *new_labels)), options)
-            integration = keys.with_keys(_logged_in(integration, keys.hsm))
+            key_planner = KeyPlanner(self.connection, service_keys.with_names((*options.keys, *new_labels)), options)
+            integration = key_planner.with_keys(_verify_login(integration, key_planner.hsm))
             change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
             if options.certificates.csr_folder:
-                return self._requests(change, keys)
-            return self._set_up(change, keys, host)
+                return self._plan_csrs(change, key_planner)
+            return self._plan_setup(change, key_planner, host)
 
     def remove(self, name: str, host_name: str) -> Plan:
-        """Plan to take back everything that hsmctl wrote on the host. The HSM is not asked."""
-        one = self.use(IntegrationRecords).find(name, host_name)
-        with self.use(ServiceHosts).open(one.host) as host:
+        """Plan to remove everything that hsmctl wrote on the host for this integration. The HSM is not contacted."""
+        integration = self.use(IntegrationRecords).find(name, host_name)
+        with self.use(ServiceHosts).open(integration.host) as host:
             host.check_root()
-            service = host.service(one)
-            change = IntegrationChange(integration=one, before=one, removes=True, running=bool(service.processes))
-            present = host.files.read(change.paths, dangling=True)
-        files = file_changes(name, own_parts(one, present), (), present)
-        kept = (
+            service = host.service(integration)
+            change = IntegrationChange(
+                integration=integration, before=integration, removes=True, running=bool(service.processes)
+            )
+            host_files = host.files.read(change.paths, dangling=True)
+        files = file_changes(name, own_parts(integration, host_files), (), host_files)
+        kept_file_warnings = (
             f"{path} is kept, because hsmctl did not write it"
-            for path in foreign_files(one, parts_of(one), one, present)
+            for path in foreign_files(integration, parts_of(integration), integration, host_files)
         )
-        warnings = (*_removal_warnings(one), *kept)
-        return self._plan(f"remove {one}", change, host_steps(change, files, service), (), warnings)
+        warnings = (*_removal_warnings(integration), *kept_file_warnings)
+        return self._build_plan(f"remove {integration}", change, host_steps(change, files, service), (), warnings)
 
-    def _fitted(
-        self, one: Integration, options: IntegrationOptions, before: Integration | None, host: ServiceHost
+    def _complete_settings(
+        self, integration: Integration, options: IntegrationOptions, before: Integration | None, host: ServiceHost
     ) -> Integration:
-        """The integration with its token, and with what the host has."""
-        moved = bool(before is None or options.cluster or options.token)
-        one = with_product(self._placed(one, options) if moved else one, host)
+        """Return the integration with its cluster or token, its product's settings, and a library that the host has."""
+        may_change_token = bool(before is None or options.cluster or options.token)
+        integration = with_product(self._assign_token(integration, options) if may_change_token else integration, host)
         software = host.software()
-        if one.token and one.product is not Product.ORACLE:
-            names = (*one.token_variables, *configured_values(self.connection, one))
-            one = replace(one, token_variables=tuple(dict.fromkeys(names)))
-        one = replace(one, variables={}) if one.token else one
-        hsm_type = self.account.cluster(one.cluster_id).hsm_type if one.on_cloudhsm else ""
-        kept = before.library if before and before.on_cloudhsm == one.on_cloudhsm else None
-        return with_library(one, choose_library(one, options.library or kept, software, hsm_type), software)
+        if integration.token and integration.product is not Product.ORACLE:
+            variable_names = (*integration.token_variables, *configured_values(self.connection, integration))
+            integration = replace(integration, token_variables=tuple(dict.fromkeys(variable_names)))
+        integration = replace(integration, variables={}) if integration.token else integration
+        hsm_type = self.account.cluster(integration.cluster_id).hsm_type if integration.on_cloudhsm else ""
+        previous_library = before.library if before and before.on_cloudhsm == integration.on_cloudhsm else None
+        return with_library(
+            integration, choose_library(integration, options.library or previous_library, software, hsm_type), software
+        )
 
-    def _placed(self, one: Integration, options: IntegrationOptions) -> Integration:
+    def _assign_token(self, integration: Integration, options: IntegrationOptions) -> Integration:
+        """Return the integration with the cluster or token that the options select.
+
+        If that differs from the current one, the crypto user, module, slot and variables are reset. A cluster of the
+        lab, hsmctl's emulator, has no token name: the service uses a SoftHSM copy of its keys.
+        """
         replica = find_replicas(self.connection, options.cluster, options.token)[0]
         entry = self.connection.login_entry(replica)
         token = "" if replica.is_single_hsm else replica.name
-        if (replica.cluster_id or token) == (one.cluster_id or one.token):
-            return one
+        if (replica.cluster_id or token) == (integration.cluster_id or integration.token):
+            return integration
         user = options.crypto_user or entry.user
         module = options.module
-        one = replace(one, cluster_id=replica.cluster_id, token=token, crypto_user=user, module=module, token_slot=None)
-        one = replace(one, token_variables=())
-        if not token:
-            return replace(one, token_label=one.name, variables={"SOFTHSM2_CONF": f"{one.lab_folder}/softhsm2.conf"})
-        if replica.cluster_id or not isinstance(entry, TokenEntry):
-            return one
-        return replace(one, module=module or entry.module, token_slot=entry.slot)
-
-    def _requests(self, change: IntegrationChange, keys: KeyPlanner) -> PlannedIntegration:
-        one = change.integration
-        later = f"{one.host} is not changed; when the CA has signed, give --cert FILE instead of --csr-out"
-        title = f"request certificates for {one}"
-        return PlannedIntegration(self._plan(title, change, keys.steps(one), keys.preconditions(one), [later]))
-
-    def _set_up(self, change: IntegrationChange, keys: KeyPlanner, host: ServiceHost) -> PlannedIntegration:
-        service = host.service(change.integration)
-        one = change.integration
-        _check_service(one, service)
-        one = one if change.before else replace(one, started=not service.processes)
-        values = token_values(self.connection, host, one)
-        check_text(one, values)
-        one, beside, told = _beside_others(one, change.before, host)
-        change = replace(change, integration=one, running=bool(service.processes))
-        present = host.files.read(change.paths, dangling=True)
-        files = file_changes(one.name, own_parts(change.before, present), parts_of(one, keys.hsm.pin, values), present)
-        foreign = foreign_files(one, parts_of(one), change.before, present)
-        around = Surroundings(self.connection, host, one)
-        found = [*around.findings(), access_finding(one, host.closed_to(one.user, around.needed_files()))]
-        found += [each for each in limit_findings(service) if each.fix and one.cluster_id]
-        needed = [required(*_REQUIREMENTS[each.what], [each]) for each in found if each.level is not FindingLevel.WARN]
-        warnings = [f"{each.says} (" + each.fix + ")" for each in found if each.level is FindingLevel.WARN]
-        plan = self._plan(
-            f"{'update' if change.before else 'set up'} {one}: {one.product} with {one.library}",
-            change,
-            (*keys.steps(one), *host_steps(change, files, service)),
-            (*beside, required(*NO_FILE_REPLACED, [foreign_finding(one, foreign)]), *needed, *keys.preconditions(one)),
-            (*told, *warnings, *keys.warnings(one), *_warnings(change, present)),
+        integration = replace(
+            integration, cluster_id=replica.cluster_id, token=token, crypto_user=user, module=module, token_slot=None
         )
-        own = {path: each for path, each in files.items() if path not in foreign}
-        return PlannedIntegration(plan, differences(own, parts_of(one), present))
+        integration = replace(integration, token_variables=())
+        if not token:
+            return replace(
+                integration,
+                token_label=integration.name,
+                variables={"SOFTHSM2_CONF": f"{integration.lab_folder}/softhsm2.conf"},
+            )
+        if replica.cluster_id or not isinstance(entry, TokenEntry):
+            return integration
+        return replace(integration, module=module or entry.module, token_slot=entry.slot)
 
-    def _plan(
+    def _plan_csrs(self, change: IntegrationChange, key_planner: KeyPlanner) -> PlannedIntegration:
+        """Plan for `--csr-out`: create missing keys and write signing requests, without changing the host."""
+        integration = change.integration
+        next_step = f"{integration.host} is not changed; when the CA has signed, give --cert FILE instead of --csr-out"
+        title = f"request certificates for {integration}"
+        return PlannedIntegration(
+            self._build_plan(
+                title, change, key_planner.steps(integration), key_planner.preconditions(integration), [next_step]
+            )
+        )
+
+    def _plan_setup(self, change: IntegrationChange, key_planner: KeyPlanner, host: ServiceHost) -> PlannedIntegration:
+        """Plan the full set-up or update: the keys, the files on the host, and the restart of the service."""
+        service = host.service(change.integration)
+        integration = change.integration
+        _check_service_exists(integration, service)
+        integration = integration if change.before else replace(integration, started=not service.processes)
+        values = token_values(self.connection, host, integration)
+        check_text(integration, values)
+        integration, site_preconditions, site_warnings = _check_other_sites(integration, change.before, host)
+        change = replace(change, integration=integration, running=bool(service.processes))
+        host_files = host.files.read(change.paths, dangling=True)
+        files = file_changes(
+            integration.name,
+            own_parts(change.before, host_files),
+            parts_of(integration, key_planner.hsm.pin, values),
+            host_files,
+        )
+        foreign_paths = foreign_files(integration, parts_of(integration), change.before, host_files)
+        surroundings = Surroundings(self.connection, host, integration)
+        findings = [
+            *surroundings.findings(),
+            access_finding(integration, host.closed_to(integration.user, surroundings.needed_files())),
+        ]
+        findings += [finding for finding in limit_findings(service) if finding.fix and integration.cluster_id]
+        preconditions = [
+            required(*_REQUIREMENTS[finding.what], [finding])
+            for finding in findings
+            if finding.level is not FindingLevel.WARN
+        ]
+        warnings = [
+            f"{finding.says} (" + finding.fix + ")" for finding in findings if finding.level is FindingLevel.WARN
+        ]
+        plan = self._build_plan(
+            f"{'update' if change.before else 'set up'} {integration}: "
+            f"{integration.product} with {integration.library}",
+            change,
+            (*key_planner.steps(integration), *host_steps(change, files, service)),
+            (
+                *site_preconditions,
+                required(*NO_FILE_REPLACED, [foreign_finding(integration, foreign_paths)]),
+                *preconditions,
+                *key_planner.preconditions(integration),
+            ),
+            (*site_warnings, *warnings, *key_planner.warnings(integration), *_setup_warnings(change, host_files)),
+        )
+        own_changes = {path: file_change for path, file_change in files.items() if path not in foreign_paths}
+        return PlannedIntegration(plan, differences(own_changes, parts_of(integration), host_files))
+
+    def _build_plan(
         self,
         title: str,
         change: IntegrationChange,
@@ -184,6 +232,7 @@ class IntegrationPlans(Service):
         preconditions: Iterable[Precondition],
         warnings: Iterable[str],
     ) -> Plan:
+        """Assemble the plan. Every step carries the change in its inputs, so that another process can resume it."""
         context = self.context
         if change.integration.cluster_id:
             title += f" for {change.integration.cluster_id}"
@@ -201,34 +250,42 @@ class IntegrationPlans(Service):
         )
 
     def playbook(self) -> Playbook:
-        """How the steps are run. One that was interrupted is run again."""
-        on_hsm, on_host = (Runner(run, lambda _, __: None, uses=_uses) for run in (self._on_hsm, self._on_host))
+        """Return the runner of each kind of step. An interrupted step is simply run again."""
+        on_hsm, on_host = (
+            Runner(run, lambda _, __: None, uses=_step_resources) for run in (self._run_key_step, self._run_host_step)
+        )
         return Playbook({**dict.fromkeys(KEY_STEPS, on_hsm), **dict.fromkeys(HOST_STEPS, on_host)})
 
-    def _on_hsm(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _run_key_step(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Run a step that creates a key or certificate. Runners must be generators, although this one never waits."""
         yield from ()
-        change = IntegrationChange.of(step, found)
-        hsm = planned_keys(self.connection, change)
+        change = IntegrationChange.of(step, earlier_results)
+        service_keys = planned_keys(self.connection, change)
         try:
-            return KEY_STEPS[step.action](ServiceKeyStep(self.connection, hsm, change.integration, step))
+            return KEY_STEPS[step.action](ServiceKeyStep(self.connection, service_keys, change.integration, step))
         except (Conflict, UsageError) as error:
-            # The fix is another option, and so another plan, which uses the keys that this one has created.
+            # Resuming cannot help: the fix needs other options and so a new plan, which reuses the created keys.
             raise OperationFailed(error.what, error.why, error.hint) from error
 
-    def _on_host(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _run_host_step(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Run a step on the client host. Runners must be generators, although this one never yields."""
         yield from ()
-        change = IntegrationChange.of(step, found)
+        change = IntegrationChange.of(step, earlier_results)
         with self.use(ServiceHosts).open(change.integration.host) as host:
             ServiceHostStep(self.connection, host, change, step).run()
         return {}
 
 
-def _uses(step: Step, found: StepResults) -> Uses:
-    """Certificates are in the plan. A cluster is found by its id, whatever the name of its token."""
-    change = IntegrationChange.of(step, found)
-    one = change.integration
-    logs_in = step.action in _WITH_LOGIN and not change.removes
-    token = one.token if logs_in and not one.cluster_id else ""
+def _step_resources(step: Step, earlier_results: StepResults) -> Uses:
+    """Return the local files, client hosts and tokens that a step needs.
+
+    Certificate files are not among them, because their content is in the plan. Nor is a cluster's token, because a
+    cluster is found by its id, whatever its token is called.
+    """
+    change = IntegrationChange.of(step, earlier_results)
+    integration = change.integration
+    logs_in = step.action in _STEPS_THAT_LOG_IN and not change.removes
+    token = integration.token if logs_in and not integration.cluster_id else ""
     path = ca_token = ""
     if step.action in (IntegrationAction.REQUEST_CERTIFICATE, IntegrationAction.ISSUE_CERTIFICATE):
         inputs = ServiceCertificateInputs.of(step.inputs)
@@ -236,29 +293,36 @@ def _uses(step: Step, found: StepResults) -> Uses:
         ca_token = inputs.ca_token or ""
     return Uses(
         files=(change.password_file if logs_in else "", path),
-        clients=(one.host,) if step.action in HOST_STEPS else (),
+        clients=(integration.host,) if step.action in HOST_STEPS else (),
         tokens=(token, ca_token),
     )
 
 
-def _wanted(options: IntegrationOptions, before: Integration | None) -> Integration:
-    """The record with the values of the options."""
-    one = before or _new(options)
+def _merge_options(options: IntegrationOptions, before: Integration | None) -> Integration:
+    """Return the existing record, or a new one, with the values of the options that were given."""
+    integration = before or _new_integration(options)
     unit = options.unit.removesuffix(".service")
     home = options.home.rstrip("/")
     if before and any(
-        new and new != old for new, old in ((options.product, one.product), (unit, one.unit), (home, one.home))
+        new and new != old
+        for new, old in ((options.product, integration.product), (unit, integration.unit), (home, integration.home))
     ):
-        raise Conflict(f"{one} exists", "its product, service and folder cannot be changed", one.command("remove"))
-    check_options_fit(options, one.product)
-    kept = ("crypto_user", "listen", "server_names", "upstream", "user", "module")
-    one = replace(one, **{name: getattr(options, name) for name in kept if getattr(options, name)})
-    if one.product in SERVERS and not one.server_names:
-        raise UsageError(f"{one.name} has no server name", "its site and certificate need one", "--server-name NAME")
-    return replace(one, unit=one.unit or unit, home=one.home or home)
+        raise Conflict(
+            f"{integration} exists", "its product, service and folder cannot be changed", integration.command("remove")
+        )
+    check_options_fit(options, integration.product)
+    changeable_fields = ("crypto_user", "listen", "server_names", "upstream", "user", "module")
+    integration = replace(
+        integration, **{name: getattr(options, name) for name in changeable_fields if getattr(options, name)}
+    )
+    if integration.product in SERVERS and not integration.server_names:
+        raise UsageError(
+            f"{integration.name} has no server name", "its site and certificate need one", "--server-name NAME"
+        )
+    return replace(integration, unit=integration.unit or unit, home=integration.home or home)
 
 
-def _new(options: IntegrationOptions) -> Integration:
+def _new_integration(options: IntegrationOptions) -> Integration:
     if options.product is None:
         why = f"it does not exist on {options.host}, and creating it requires --product"
         raise UsageError(f"no integration {options.name}", why, f"--product {'|'.join(Product)}")
@@ -266,74 +330,96 @@ def _new(options: IntegrationOptions) -> Integration:
     return Integration(name=options.name, host=options.host, product=options.product, listen=listen)
 
 
-def _logged_in(one: Integration, hsm: ServiceKeys) -> Integration:
-    """Log in once, because every worker would try a wrong PIN and so lock the user, and add the token's names."""
-    if one.library is HsmLibrary.PKCS11_ENGINE and len(hsm.pin.encode()) > _LIBP11_PIN:
-        why = f"{one.library} reads {_LIBP11_PIN} bytes, including the user's name"
+def _verify_login(integration: Integration, service_keys: ServiceKeys) -> Integration:
+    """Log in once to verify the PIN, and return the integration with the token's label and slot.
+
+    If a wrong PIN reached the host, every worker process would try it, and so lock the crypto user.
+    """
+    if integration.library is HsmLibrary.PKCS11_ENGINE and len(service_keys.pin.encode()) > _LIBP11_MAX_PIN_BYTES:
+        why = f"{integration.library} reads {_LIBP11_MAX_PIN_BYTES} bytes, including the user's name"
         raise Conflict("the PIN is too long", why, "install pkcs11-provider, or use a shorter password")
-    facts = hsm.describe_token()
-    if not one.token:
-        return one
-    slot = facts.slot_id if one.library is HsmLibrary.SUNPKCS11 else one.token_slot
-    return replace(one, token_label=facts.label, token_slot=slot)
+    token_facts = service_keys.describe_token()
+    if not integration.token:
+        return integration
+    slot = token_facts.slot_id if integration.library is HsmLibrary.SUNPKCS11 else integration.token_slot
+    return replace(integration, token_label=token_facts.label, token_slot=slot)
 
 
-def _beside_others(
-    one: Integration, before: Integration | None, host: ServiceHost
+def _check_other_sites(
+    integration: Integration, before: Integration | None, host: ServiceHost
 ) -> tuple[Integration, list[Precondition], list[str]]:
-    """The integration as it fits the other sites of its server, whether it hides one, and the warnings."""
-    if one.product not in SERVERS:
-        return one, [], []
+    """Check that a web server's new site can coexist with the sites that it already serves.
+
+    Returns the integration with `shares_port` and `opens_port` set, the preconditions, and the warnings.
+    """
+    if integration.product not in SERVERS:
+        return integration, [], []
     try:
-        sites = other_sites(host, replace(one, shares_port=False, opens_port=False), before)
+        sites = other_sites(host, replace(integration, shares_port=False, opens_port=False), before)
     except Conflict as error:
-        return one, [required(*NO_SITE_HIDDEN, [unread("other sites", error)])], []
-    needed = [required(*NO_SITE_HIDDEN, [sites.finding()])]
-    needed += [
+        return integration, [required(*NO_SITE_HIDDEN, [unread("other sites", error)])], []
+    preconditions = [required(*NO_SITE_HIDDEN, [sites.finding()])]
+    preconditions += [
         required(
-            f"clients can reach the site on port {one.port}",
-            f"clients could not reach the site on port {one.port}",
-            [each],
+            f"clients can reach the site on port {integration.port}",
+            f"clients could not reach the site on port {integration.port}",
+            [obstacle],
         )
-        for each in sites.obstacles()
+        for obstacle in sites.obstacles()
     ]
-    one = replace(one, shares_port=sites.has_listen, opens_port=sites.lacks_listen)
-    return one, needed, list(sites.warnings()) if all(each.holds for each in needed) else []
+    integration = replace(integration, shares_port=sites.has_listen, opens_port=sites.lacks_listen)
+    return (
+        integration,
+        preconditions,
+        list(sites.warnings()) if all(precondition.holds for precondition in preconditions) else [],
+    )
 
 
-def _check_alone(one: Integration, present: Sequence[Integration]) -> None:
-    for other in (each for each in present if each.name != one.name):
-        if (one.unit and one.unit == other.unit) or one.product is other.product is Product.ORACLE:
-            what = f"{one.unit or one.product} on {one.host} already has the integration {other.name}"
+def _check_no_clash(integration: Integration, host_records: Sequence[Integration]) -> None:
+    """Raise Conflict if another integration on the host has the same service or port, or is also Oracle."""
+    for other in (record for record in host_records if record.name != integration.name):
+        if (
+            integration.unit and integration.unit == other.unit
+        ) or integration.product is other.product is Product.ORACLE:
+            what = (
+                f"{integration.unit or integration.product} on {integration.host} "
+                f"already has the integration {other.name}"
+            )
             raise Conflict(what, "a service can use only one library and one PIN", other.command("show"))
-        if one.port and one.port == other.port and len({one.address, other.address} - {""}) < 2:
-            raise Conflict(f"port {one.port} is in use", f"{other} listens on it", "--listen PORT")
+        if integration.port and integration.port == other.port and len({integration.address, other.address} - {""}) < 2:
+            raise Conflict(f"port {integration.port} is in use", f"{other} listens on it", "--listen PORT")
 
 
-def _check_service(one: Integration, service: ServiceState) -> None:
-    if one.unit and not service.known:
-        why = "systemd has no such unit" if one.systemd else "systemd is not running, and no init script was found"
-        hint = "name its unit with --unit" if one.systemd else "--product java or pkcs11 needs no service"
-        raise Conflict(f"no service {one.unit} on {one.host}", why, hint)
+def _check_service_exists(integration: Integration, service: ServiceState) -> None:
+    if integration.unit and not service.known:
+        why = (
+            "systemd has no such unit"
+            if integration.systemd
+            else "systemd is not running, and no init script was found"
+        )
+        hint = "name its unit with --unit" if integration.systemd else "--product java or pkcs11 needs no service"
+        raise Conflict(f"no service {integration.unit} on {integration.host}", why, hint)
 
 
-def _warnings(change: IntegrationChange, present: Mapping[str, HostFile]) -> Iterator[str]:
-    one = change.integration
-    if one.product is Product.ORACLE:
-        yield from (*oracle.next_statements(one.crypto_user), oracle.DATA_LOSS)
-    elif change.before is None or change.before.crypto_user != one.crypto_user:
-        user = one.crypto_user or one.token
-        hint = "; --crypto-user names a user for this service alone" if one.crypto_user else ""
-        yield f"the PIN of {user} is stored on {one.host}, and allows the use of all keys of {user}{hint}"
-    if one.product is Product.HAPROXY and re.search(f"^{CHROOT}", present[main_file(one)].content, re.MULTILINE):
+def _setup_warnings(change: IntegrationChange, host_files: Mapping[str, HostFile]) -> Iterator[str]:
+    integration = change.integration
+    if integration.product is Product.ORACLE:
+        yield from (*oracle.next_statements(integration.crypto_user), oracle.DATA_LOSS)
+    elif change.before is None or change.before.crypto_user != integration.crypto_user:
+        user = integration.crypto_user or integration.token
+        hint = "; --crypto-user names a user for this service alone" if integration.crypto_user else ""
+        yield f"the PIN of {user} is stored on {integration.host}, and allows the use of all keys of {user}{hint}"
+    if integration.product is Product.HAPROXY and re.search(
+        f"^{CHROOT}", host_files[main_file(integration)].content, re.MULTILINE
+    ):
         yield "HAProxy's chroot is disabled, because its workers must open the library's files"
 
 
-def _removal_warnings(one: Integration) -> Iterator[str]:
-    if one.product is Product.ORACLE:
+def _removal_warnings(integration: Integration) -> Iterator[str]:
+    if integration.product is Product.ORACLE:
         yield "the database cannot open its key store afterwards, and so cannot read encrypted data"
         yield f"the master keys stay on the HSM; {oracle.DATA_LOSS}"
-    if one.listen:
-        yield f"{', '.join(one.server_names)} is no longer served on port {one.port}"
-    if one.keys:
-        yield f"the keys stay on the HSM: {', '.join(key.label for key in one.keys)}"
+    if integration.listen:
+        yield f"{', '.join(integration.server_names)} is no longer served on port {integration.port}"
+    if integration.keys:
+        yield f"the keys stay on the HSM: {', '.join(key.label for key in integration.keys)}"

@@ -1,4 +1,9 @@
-"""Finds the records of integrations on client hosts."""
+"""Reads the records of integrations from the client hosts.
+
+An integration is a server or program that hsmctl has set up to use keys on an HSM. Its record is the file
+`/etc/hsmctl/integrations/NAME/integration.json` on its host, which the `integration` commands find through this module.
+Listing the records also notes their certificates, so that `status` knows them without contacting the hosts.
+"""
 
 from __future__ import annotations
 
@@ -20,44 +25,53 @@ from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, pa
 
 @dataclass(frozen=True, slots=True)
 class IntegrationListing:
-    """The integrations of some hosts."""
+    """The integrations that were found on the hosts, and the hosts that could not be read."""
 
     integrations: tuple[Integration, ...]
     unread: Mapping[str, HsmctlError]
-    """Why a host could not be read, by its name."""
+    """The error of each host that could not be read, by host name."""
 
 
 class IntegrationRecords(Service):
-    """The integrations on the client hosts of a context."""
+    """Finds the integrations on the client hosts of a context."""
 
     def list(self, hosts: Sequence[str] = ()) -> IntegrationListing:
-        """The integrations on these hosts, or on all."""
-        names = tuple(dict.fromkeys(hosts)) or self._names()
+        """Read the integrations of these hosts in parallel; without `hosts`, read those of all client hosts."""
+        names = tuple(dict.fromkeys(hosts)) or self._host_names()
         clock = self.clock
-        outcomes = dict(each(names, self._read, clock=clock))
+        outcomes = dict(each(names, self._read_host, clock=clock))
         ordered = [(name, outcomes[name]) for name in names]
         self._note_certificates({name: outcome.value for name, outcome in ordered if not isinstance(outcome, Failed)})
         return IntegrationListing(
-            tuple(one for _, outcome in ordered if not isinstance(outcome, Failed) for one in outcome.value),
+            tuple(
+                integration
+                for _, outcome in ordered
+                if not isinstance(outcome, Failed)
+                for integration in outcome.value
+            ),
             {name: outcome.error for name, outcome in ordered if isinstance(outcome, Failed)},
         )
 
     def find(self, name: str, host: str) -> Integration:
-        """One integration; raises Conflict if the host has none of this name."""
-        found = {one.name: one for one in self._read(self.host_named(host))}
-        if name not in found:
-            why = f"{self.host_named(host)} has {', '.join(found) or 'none'}"
+        """Return the named integration; raise Conflict if the host does not have it.
+
+        Args:
+            host: The name of the host; it may be empty if the context has only one.
+        """
+        by_name = {integration.name: integration for integration in self._read_host(self.host_named(host))}
+        if name not in by_name:
+            why = f"{self.host_named(host)} has {', '.join(by_name) or 'none'}"
             raise Conflict(f"no integration {name}", why, Command("integration list", cluster=None))
-        return found[name]
+        return by_name[name]
 
     def host_named(self, host: str) -> str:
-        """The named host, or the only one; raises UsageError if there are several."""
-        if not host and self._names()[1:]:
-            raise UsageError("cannot choose a host", f"the context has {', '.join(self._names())}", "--host NAME")
-        return host or self._names()[0]
+        """Return `host`, or if it is empty the only client host; raise UsageError if there are several."""
+        if not host and self._host_names()[1:]:
+            raise UsageError("cannot choose a host", f"the context has {', '.join(self._host_names())}", "--host NAME")
+        return host or self._host_names()[0]
 
     def _note_certificates(self, by_host: Mapping[str, Sequence[Integration]]) -> None:
-        """Tell `status` which integrations each cluster has on these hosts, also if it has none."""
+        """Note for `status` which certificates each cluster has in use on these hosts, even if it has none."""
         cluster_ids = {integration.cluster_id for installed in by_host.values() for integration in installed}
         if not has_only_tokens(self.context):
             with suppress(HsmctlError):  # the listing needs no access to AWS
@@ -66,8 +80,11 @@ class IntegrationRecords(Service):
             for cluster_id in cluster_ids - {""}:
                 note_certificates(self.connection, cluster_id, host, installed)
 
-    def _names(self) -> tuple[str, ...]:
-        """The hosts; those of a lab are all the same machine."""
+    def _host_names(self) -> tuple[str, ...]:
+        """Return the names of the client hosts; raise Conflict if there is none.
+
+        In the lab, hsmctl's emulator, all hosts are the same machine, so only the first is returned.
+        """
         names = self.use(ServiceHosts).names()
         if not names:
             hint = ADD_CLIENT
@@ -76,20 +93,32 @@ class IntegrationRecords(Service):
             return names[:1]
         return names
 
-    def _read(self, name: str) -> tuple[Integration, ...]:
+    def _read_host(self, name: str) -> tuple[Integration, ...]:
         with self.use(ServiceHosts).open(name) as host:
             return records_on(host, name)
 
 
 def records_on(host: ServiceHost, name: str) -> tuple[Integration, ...]:
-    """The integrations on a connected host, which has this name in the context; copies of their folders are ignored."""
+    """Read the integrations on a connected host.
+
+    A record in a folder that does not have the integration's name, such as a backup copy, is ignored.
+
+    Args:
+        host_name: The name of the host in the context.
+    """
     files = host.files.read(host.files.find(FOLDER, f"*/{RECORD}"))
-    found = {path: parse_record(file.content, f"{path} on {name}") for path, file in files.items()}
-    return tuple(replace(one, host=name) for path, one in found.items() if one.path(RECORD) == path)
+    by_path = {path: parse_record(file.content, f"{path} on {name}") for path, file in files.items()}
+    return tuple(
+        replace(integration, host=name) for path, integration in by_path.items() if integration.path(RECORD) == path
+    )
 
 
 def note_certificates(connection: Connection, cluster_id: str, host: str, installed: Sequence[Integration]) -> None:
-    """Tell `status` about the certificates of a cluster; `installed` are all integrations of the host."""
+    """Note for `status` the certificates that the host's integrations use with this cluster.
+
+    Args:
+        installed: All integrations of the host, whichever cluster they use.
+    """
     pems = [
         (key.certificate, integration.name, str(integration.product))
         for integration in installed

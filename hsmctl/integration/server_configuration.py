@@ -1,4 +1,9 @@
-"""Reads the configuration of a server from its host, as it is with the files of an integration."""
+"""Reads a web server's configuration from its host, to find the other sites and ports that it serves.
+
+An integration adds a TLS site with HSM keys to NGINX, Apache, HAProxy or Tomcat. Planning, applying and checking it all
+call `other_sites`, whose result decides whether that site would take requests from another. The configuration is read
+as it will be once the integration's files are written.
+"""
 
 from __future__ import annotations
 
@@ -20,73 +25,91 @@ from hsmctl.integration.rules.web_servers import site_path
 _ASSIGNMENT = re.compile(r"""^[ \t]*(?:export[ \t]+)?(\w+)=["']?([^"'$`\n]*)["']?[ \t]*$""", re.MULTILINE)
 
 
-def other_sites(host: ServiceHost, one: Integration, installed: Integration | None) -> OtherSites:
-    """What else the server serves; raises Conflict if its configuration cannot be read."""
-    files = _ConfigurationFiles(host, one)
-    main = main_file(one)
-    if not files.read(main):
-        raise unreadable(main, "it is missing")
+def other_sites(host: ServiceHost, integration: Integration, installed: Integration | None) -> OtherSites:
+    """Collect the server's listeners and the host's open ports; raise Conflict if the configuration is unreadable.
+
+    Args:
+        integration: The integration whose site is checked; it need not be on the host yet.
+        installed: The record of it that the host has now; None if there is none.
+    """
+    files = _ConfigurationFiles(host, integration)
+    main_path = main_file(integration)
+    if not files.read(main_path):
+        raise unreadable(main_path, "it is missing")
     listens: list[Listener] = []
-    if one.product is Product.NGINX:
-        listeners = list(nginx_listeners(main, files.read))
-    elif one.product is Product.APACHE:
-        listeners, listens = ApacheConfiguration(one.home, files.read, files.variables()).listeners(main)
-    elif one.product is Product.HAPROXY:
+    if integration.product is Product.NGINX:
+        listeners = list(nginx_listeners(main_path, files.read))
+    elif integration.product is Product.APACHE:
+        listeners, listens = ApacheConfiguration(integration.home, files.read, files.variables()).listeners(main_path)
+    elif integration.product is Product.HAPROXY:
         listeners = list(haproxy_listeners(files.of_haproxy(), files.variables()))
     else:
-        listeners = list(tomcat_listeners(main, files.read))
-    own_listen = any(each.file == site_path(one) for each in listens)
-    listens = [each for each in listens if each.file != site_path(one)]
-    wrote = installed is None and bool(host.files.read([one.path("run")]))
+        listeners = list(tomcat_listeners(main_path, files.read))
+    own_listen = any(listen.file == site_path(integration) for listen in listens)
+    listens = [listen for listen in listens if listen.file != site_path(integration)]
+    has_files_without_record = installed is None and bool(host.files.read([integration.path("run")]))
     return OtherSites(
-        one=one,
+        one=integration,
         listeners=listeners,
         listens=listens,
         own_listen=own_listen,
         sockets=host.sockets(),
         installed=installed,
-        wrote=wrote,
+        wrote=has_files_without_record,
     )
 
 
 @dataclass(frozen=True, slots=True)
 class _ConfigurationFiles:
-    """Each file is read once. Those of the integration are as hsmctl writes them, and its blocks are blank."""
+    """Reads and caches the configuration files of a server.
+
+    The integration's own files have the content that hsmctl would write. Its marked blocks in other files are replaced
+    by blank lines, so that line numbers stay right.
+    """
 
     host: ServiceHost
     one: Integration
+    """The integration that is planned or checked."""
     _known: dict[str, dict[str, str]] = field(default_factory=dict)
+    """The cached results of `read`, by pattern."""
 
     def read(self, pattern: str) -> dict[str, str]:
-        """The files that a pattern matches; a folder stands for the files in it."""
+        """Return the text of each file that matches a glob pattern, by path. A folder stands for the files in it."""
         if pattern not in self._known:
-            self._known[pattern] = self._matching(pattern, 0)
+            self._known[pattern] = self._read_uncached(pattern, 0)
         return self._known[pattern]
 
     def variables(self) -> dict[str, str]:
-        """The plain values in the file that the init script reads."""
+        """Return the variables with literal values in the server's defaults file, such as /etc/default/haproxy."""
         defaults = layout_of(self.one).defaults
         if defaults:
             return dict(_ASSIGNMENT.findall("".join(self.read(defaults).values())))
         return {}
 
     def of_haproxy(self) -> dict[str, str]:
-        """HAProxy has no includes; its command line names files and folders."""
+        """Return the text of HAProxy's configuration files, by path.
+
+        HAProxy has no include directive. Its command line names the files and folders, so they are taken from the
+        defaults file.
+        """
         variables = self.variables()
-        named = [variables.get("CONFIG", ""), *re.findall(r"-f\s+(\S+)", variables.get("EXTRAOPTS", ""))]
+        arguments = [variables.get("CONFIG", ""), *re.findall(r"-f\s+(\S+)", variables.get("EXTRAOPTS", ""))]
         files = self.read(main_file(self.one)) | self.read(f"{self.one.home}/conf.d/*.cfg")
-        for place in (each for each in named if each.startswith("/")):
-            files |= {path: text for path, text in self.read(place).items() if path == place or path.endswith(".cfg")}
+        for location in (argument for argument in arguments if argument.startswith("/")):
+            files |= {
+                path: text for path, text in self.read(location).items() if path == location or path.endswith(".cfg")
+            }
         return files
 
-    def _matching(self, pattern: str, depth: int) -> dict[str, str]:
+    def _read_uncached(self, pattern: str, depth: int) -> dict[str, str]:
+        """Read the matching files. A match without content may be a folder, so its entries are read too."""
         files = self.host.files
         paths = files.find("", pattern.lstrip("/")) if re.search(r"[*?[]", pattern) else [pattern]
         texts = {path: file.content for path, file in files.read(paths).items()}
-        own = (part for part in parts_of(self.one) if isinstance(part, OwnFile) and part.path.endswith(".conf"))
-        texts |= {part.path: part.content for part in own if PurePosixPath(part.path).match(pattern)}
-        found = {}
+        own_files = (part for part in parts_of(self.one) if isinstance(part, OwnFile) and part.path.endswith(".conf"))
+        texts |= {part.path: part.content for part in own_files if PurePosixPath(part.path).match(pattern)}
+        texts_by_path = {}
         for path, text in sorted(texts.items()):
-            found[path] = with_blank_block(self.one.name, path, text)
-            found |= self._matching(f"{path}/*", depth + 1) if not text and depth < MAX_DEPTH else {}
-        return found
+            texts_by_path[path] = with_blank_block(self.one.name, path, text)
+            texts_by_path |= self._read_uncached(f"{path}/*", depth + 1) if not text and depth < MAX_DEPTH else {}
+        return texts_by_path

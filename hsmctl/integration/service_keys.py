@@ -1,4 +1,9 @@
-"""The keys of an integration on their HSM, as the crypto user of the service sees them."""
+"""Reads and creates the keys of an integration on the HSM, logged in as the service's crypto user.
+
+An integration is a server or program on a client host that uses those keys. The `integration` commands plan, apply and
+check it through `ServiceKeys`. A replica is one place where keys can be read separately. That is a PKCS#11 token, which
+for a real cluster stands for all its HSMs, or a single HSM of the lab, hsmctl's emulator.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +53,15 @@ if TYPE_CHECKING:
 
 
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
-    """Return the HSMs of a lab's cluster, one token of the context, or the implied token of a cluster."""
+    """Return the replicas that hold a service's keys: all HSMs of a lab cluster, or else a single token.
+
+    A cluster that has no token in the context gets an implied one. Raises Conflict if nothing matches, and UsageError
+    if the choice is ambiguous.
+
+    Args:
+        cluster: The id or name of a cluster; empty if none was given.
+        token: The name of a token in the context, or a cluster id; empty if none was given.
+    """
     if connection.context.conveniences.hsms_are_tokens and not token:
         if hsms := connection.replicas(connection.account.only(cluster or None)):
             return hsms
@@ -64,49 +77,61 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
     has_entry = any(entry.cluster == cluster_id for entry in context.tokens)
     if cluster_id and not (has_entry or context.conveniences.hsms_are_tokens):
         return (connection.replica(cluster_id, cluster_id),)
-    known = connection.token_replicas()
-    found = [each for each in known if cluster_id in ("", each.cluster_id)]
+    token_replicas = connection.token_replicas()
+    candidates = [replica for replica in token_replicas if cluster_id in ("", replica.cluster_id)]
     # The contexts of two operators can have different names for the token of one cluster.
-    found = [each for each in found if token in ("", each.name)] or (found if cluster else [])
-    names = ", ".join(each.name for each in known)
-    if not found:
+    candidates = [replica for replica in candidates if token in ("", replica.name)] or (candidates if cluster else [])
+    names = ", ".join(replica.name for replica in token_replicas)
+    if not candidates:
         raise Conflict(
             f"no cluster or token {token or f'for {cluster}'}",
             f"the context has {names}",
             Command("token list", cluster=SAME_CLUSTER),
         )
-    if len({each.cluster_id or each.name for each in found}) > 1:
+    if len({replica.cluster_id or replica.name for replica in candidates}) > 1:
         raise UsageError("cannot choose a cluster or token", f"the context has several: {names}", "--on NAME")
-    return (found[0],)
+    return (candidates[0],)
 
 
 def open_keys(connection: Connection, integration: Integration, password_file: str) -> ServiceKeys:
-    """Open an integration's keys. The password of another user than the context's is in the file, or typed."""
+    """Return access to the integration's keys as its crypto user.
+
+    Args:
+        password_file: The file with the password of a crypto user other than the context's; empty to prompt for it.
+    """
     replicas = find_replicas(connection, integration.cluster_id, integration.token)
     login = login_of(connection, replicas[0], integration.crypto_user, password_file)
     return ServiceKeys(connection, replicas, login, tuple(map(name_of, integration.keys)))
 
 
 def planned_keys(connection: Connection, change: IntegrationChange) -> ServiceKeys:
-    """Return the keys of a step, after a login: a resumed operation reads the context and the password anew."""
-    one = change.integration
-    hsm = open_keys(connection, one, change.password_file)
-    facts = hsm.describe_token()
-    # Only plans of earlier versions have values; for later ones the operation knows what the token's name meant.
-    other = one.variables and one.variables != configured_values(connection, one)
-    if not one.cluster_id and (facts.label != one.token_label or other):
-        what = f"{one.token} is not the cluster or token for which the operation was planned"
+    """Log in for a step of a plan, and return access to the integration's keys.
+
+    A resumed operation reads the context and the password again, so Denied is raised if the token is no longer the one
+    that was planned for.
+    """
+    integration = change.integration
+    service_keys = open_keys(connection, integration, change.password_file)
+    token_facts = service_keys.describe_token()
+    # Only plans of earlier versions hold the values. For newer ones, the operation records what the token was.
+    variables_differ = integration.variables and integration.variables != configured_values(connection, integration)
+    if not integration.cluster_id and (token_facts.label != integration.token_label or variables_differ):
+        what = f"{integration.token} is not the cluster or token for which the operation was planned"
         raise Denied(what, "its label or environment differs", "resume it with the context that started it")
-    return hsm
+    return service_keys
 
 
 def login_of(connection: Connection, replica: Replica, user: str, password_file: str) -> Login:
-    """Return the login of a crypto user; raises UsageError if it would certainly be refused."""
-    own = connection.login_entry(replica).user
+    """Return the login of a crypto user; raise UsageError if it would certainly be refused.
+
+    The context's own user gets its configured password. That of any other user comes from `password_file`, or from a
+    prompt if no file is named.
+    """
+    context_user = connection.login_entry(replica).user
     prompt = Prompt(PromptKind.PASSWORD, user)
-    if user == own:
+    if user == context_user:
         return connection.login(replica)
-    if not own:
+    if not context_user:
         raise UsageError(f"crypto user {user}", f"{replica.name} has one user, without a name", "omit the user")
     source = Source(SourceKind.FILE, (password_file,))
     if password_file:
@@ -119,40 +144,44 @@ def login_of(connection: Connection, replica: Replica, user: str, password_file:
 
 
 def name_of(key: ServiceKey) -> KeyName:
-    """Return the name that finds a key on its token."""
+    """Return the search name, by label and id, that finds the key on its token."""
     identity = key.identity
     return KeyName(text=key.label, uri=Uri(label=identity.label, key_id=identity.key_id))
 
 
 @dataclass(frozen=True)
 class ServiceKeys:
-    """The keys of one crypto user in one cluster or token."""
+    """Access to the keys of one crypto user in one cluster or token."""
 
     connection: Connection
     replicas: tuple[Replica, ...]
     login: Login
     names: tuple[KeyName, ...] | None
-    """The keys that `readings` searches for, with what belongs to them; None lists all."""
+    """The keys to search for, together with their related objects; None lists all keys."""
 
     @property
     def pin(self) -> str:
-        """Return the PIN of PKCS#11."""
+        """The PKCS#11 PIN: `user:password`, or only the password if the token has no named users."""
         return f"{self.login.user}{':' if self.login.user else ''}{self.login.password.reveal()}"
 
     @property
     def certificates(self) -> KeyCertificates:
-        """Return the service that makes requests and certificates as this user."""
-        return self._as_user.use(KeyCertificates)
+        """The service that creates signing requests and certificates as this user."""
+        return self._user_connection.use(KeyCertificates)
 
     @cached_property
     def readings(self) -> Sequence[Reading]:
-        """Return what each replica has of the keys, read once; raises the first error if none could be read."""
-        readings = list(self._as_user.use(ReplicaChecks).search(self.replicas, self._find, seconds=seconds_left()))
-        if isinstance(first := readings[0].outcome, Failed) and not any(isinstance(r.outcome, Ok) for r in readings):
-            raise first.error
+        """The result of the key search on each replica, read once. Raises the first error if all replicas failed."""
+        readings = list(
+            self._user_connection.use(ReplicaChecks).search(self.replicas, self._search_keys, seconds=seconds_left())
+        )
+        if isinstance(first_outcome := readings[0].outcome, Failed) and not any(
+            isinstance(reading.outcome, Ok) for reading in readings
+        ):
+            raise first_outcome.error
         return readings
 
-    def _find(self, search: KeySearch) -> Sequence[Key]:
+    def _search_keys(self, search: KeySearch) -> Sequence[Key]:
         if self.names is None:
             search.list_all()
         else:
@@ -160,29 +189,31 @@ class ServiceKeys:
         return search.keys
 
     def with_names(self, names: Iterable[str]) -> ServiceKeys:
-        """Return the keys with those of further names, as they are typed."""
+        """Return a copy that also searches for these keys, which are named as on the command line."""
         return replace(self, names=(*(self.names or ()), *map(self.key_name, names)))
 
     @cached_property
     def listed(self) -> dict[Identity, Key]:
-        """Return the keys that any replica lists."""
+        """The keys that the search found on at least one replica."""
         return listed_keys(self.readings)
 
     def key_name(self, text: str) -> KeyName:
-        """Parse the name of a key, which may be a key-reference."""
-        return self._as_user.use(KeyReferences).resolve(self.replicas, KeyName.parse(text), seconds_left())
+        """Parse a key name from the command line, which may also be a key reference of cloudhsm-cli."""
+        return self._user_connection.use(KeyReferences).resolve(self.replicas, KeyName.parse(text), seconds_left())
 
     def describe_token(self) -> TokenFacts:
-        """Return what the token says about itself, after a login."""
-        return self._as_user.token_opener.look(self.replicas, seconds_left(), lambda _, token: token.objects.describe())
+        """Log in, and return the token's information, such as its label and slot."""
+        return self._user_connection.token_opener.look(
+            self.replicas, seconds_left(), lambda _, token: token.objects.describe()
+        )
 
     def public_key(self, key: ServiceKey) -> str:
-        """Return the public key as the HSM gives it, PEM."""
+        """Read the public key from the HSM, and return it as PEM."""
         return self.certificates.public(self.replicas, name_of(key), seconds=seconds_left())[1].decode()
 
     def check_label(self, key: ServiceKey) -> None:
-        """Refuse the label of a new key if a missing key of the service's user has it."""
-        self._as_user.use(KeyLabels).check(self.replicas[0], [key.identity])
+        """Refuse a new key's label if it belongs to a key of this user that is known to be missing."""
+        self._user_connection.use(KeyLabels).check(self.replicas[0], [key.identity])
 
     def generate(self, key: ServiceKey) -> None:
         """Create a key pair that can only sign and cannot be exported."""
@@ -192,57 +223,72 @@ class ServiceKeys:
         attributes["private"]["sensitive"] = True
         size = key.algorithm[len(kind) + 1 :]
         spec = KeySpec(kind=kind, size=size, label=identity.label, key_id=identity.key_id, attributes=attributes)
-        self._as_user.use(Keys).generate(self.replicas, spec, seconds=seconds_left())
+        self._user_connection.use(Keys).generate(self.replicas, spec, seconds=seconds_left())
 
     def store_certificates(self, key: ServiceKey) -> None:
-        """Store a key's chain: SunPKCS11 needs exactly one certificate with its id, and the issuers on the token."""
-        own, *issuers = KeyFormats().certificates(key.certificate.encode())
-        with self._as_user.token_opener.opened(self.replicas, seconds_left()) as (replica, token):
+        """Store the key's certificate and its issuers on the token.
+
+        SunPKCS11 needs exactly one certificate with the key's id, and looks for the issuers on the token too.
+        """
+        leaf, *issuers = KeyFormats().certificates(key.certificate.encode())
+        with self._user_connection.token_opener.opened(self.replicas, seconds_left()) as (replica, token):
             for issuer in issuers:
                 digest = sha256(bytes(issuer.template["value"])).digest()[:8]
                 _replace_certificate(token, issuer, f"issuer-{digest.hex()}".encode(), digest)
-            _replace_certificate(token, own, key.identity.label, key.identity.key_id)
-            self._as_user.use(CertificateNotes).note_stored(replica, token)
+            _replace_certificate(token, leaf, key.identity.label, key.identity.key_id)
+            self._user_connection.use(CertificateNotes).note_stored(replica, token)
 
     def presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
-        """Check that the keys are on every HSM. Of a cluster that is one token, only cloudhsm-cli knows that."""
+        """Check that the keys are on every HSM.
+
+        PKCS#11 shows a real cluster as one token, so cloudhsm-cli is also asked for each key's cluster coverage.
+        """
         yield from (presence_finding(identity, self.readings) for identity in identities)
         first = self.replicas[0]
         if identities and first.cluster_id and not first.is_single_hsm:
             try:
-                yield from self._coverage(identities)
+                yield from self._check_coverage(identities)
             except HsmctlError as error:
                 yield unread("coverage", error)
 
     def references(self, keys: Sequence[ServiceKey]) -> dict[str, str]:
-        """Return the reference PEM file of each key, by its kind; raises Conflict unless each is listed once."""
-        with self._session() as (session, _):
-            return {key.kind: session.reference_pem(_only(key, _reported_keys(session, key.identity))) for key in keys}
+        """Return the reference PEM file of each key, by key type, such as `rsa`.
 
-    def _coverage(self, identities: Sequence[Identity]) -> list[Finding]:
+        Such a file looks like a private key, but only points to the key on the HSM. Raises Conflict unless cloudhsm-cli
+        lists each key exactly once.
+        """
+        with self._open_cli_session() as (session, _):
+            return {
+                key.kind: session.reference_pem(_single_reference(key, _reported_keys(session, key.identity)))
+                for key in keys
+            }
+
+    def _check_coverage(self, identities: Sequence[Identity]) -> list[Finding]:
         members = self.connection.account.cluster(self.replicas[0].cluster_id).member_count
-        with self._session() as (session, connected):
+        with self._open_cli_session() as (session, connected):
             return [coverage_finding(key, _reported_keys(session, key), connected, members) for key in identities]
 
     @contextmanager
-    def _session(self) -> Iterator[tuple[CliSession, int]]:
-        """Open a session of cloudhsm-cli, and the number of HSMs that it is connected to."""
+    def _open_cli_session(self) -> Iterator[tuple[CliSession, int]]:
+        """Log in to cloudhsm-cli, and yield the session and the number of HSMs that it is connected to."""
         with self.connection.console.open(self.replicas[0].cluster_id) as console:
             connected = len(console.hsms())
             with console.login(self.login, Role.CRYPTO_USER) as session:
                 yield session, connected
 
     @property
-    def _as_user(self) -> Connection:
+    def _user_connection(self) -> Connection:
         return self.connection.as_user(self.login)
 
 
 def _reported_keys(session: CliSession, identity: Identity) -> Sequence[ReportedKey]:
+    """Return the keys that cloudhsm-cli lists with this label, class and id."""
     by_id = {"id": f"0x{identity.key_id.hex()}"} if identity.key_id else {}
     return session.keys({"label": text(identity.label), "class": identity.object_class, **by_id})[0]
 
 
-def _only(key: ServiceKey, reported: Sequence[ReportedKey]) -> str:
+def _single_reference(key: ServiceKey, reported: Sequence[ReportedKey]) -> str:
+    """Return the key reference of the only reported key; raise Conflict if there is none or more than one."""
     if len(reported) != 1:
         why = f"cloudhsm-cli lists {len(reported)} private keys with its label and id"
         raise Conflict(f"cannot refer to the key {key.label}", why, Command("key list", cluster=SAME_CLUSTER))
@@ -250,9 +296,14 @@ def _only(key: ServiceKey, reported: Sequence[ReportedKey]) -> str:
 
 
 def _replace_certificate(token: Token, certificate: Imported, label: bytes, key_id: bytes) -> None:
-    names: dict[str, bytes | int] = {"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE], "label": label, "id": key_id}
-    stored = token.objects.find(names)
-    if [token.objects.values(each).get("value") for each in stored] != [certificate.template["value"]]:
-        for each in stored:
-            token.objects.destroy(each)
-        token.objects.create({**certificate.template, **names, "token": True, "private": False})
+    """Make this the only certificate with its label and id on the token, unless it already is."""
+    identity_attributes: dict[str, bytes | int] = {
+        "class": CLASS_NUMBERS[ObjectClass.CERTIFICATE],
+        "label": label,
+        "id": key_id,
+    }
+    stored = token.objects.find(identity_attributes)
+    if [token.objects.values(handle).get("value") for handle in stored] != [certificate.template["value"]]:
+        for handle in stored:
+            token.objects.destroy(handle)
+        token.objects.create({**certificate.template, **identity_attributes, "token": True, "private": False})

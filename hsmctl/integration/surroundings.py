@@ -1,4 +1,9 @@
-"""Checks of what an integration depends on and hsmctl does not write. They run before a plan and in every check."""
+"""Checks what an integration depends on but hsmctl does not write for it.
+
+An integration is a server or program on a client host that uses keys on an HSM. Its surroundings are the cluster, the
+configuration of the CloudHSM client, SELinux, and for Oracle the database installation. `integration apply` turns these
+findings into preconditions and warnings, and `integration check` prints them.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +30,7 @@ from hsmctl.integration.rules.libraries import NEEDS
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """The cluster, the CloudHSM client and the product around one integration."""
+    """Checks the cluster, the CloudHSM client and the Oracle installation that one integration depends on."""
 
     connection: Connection
     host: ServiceHost
@@ -34,52 +39,63 @@ class Surroundings:
     def findings(self) -> Iterator[Finding]:
         """Yield the result of every check."""
         try:
-            yield from self._cluster()
+            yield from self._check_cluster_and_client()
         except HsmctlError as error:
             yield unread("cluster", error)
         if self.integration.product is Product.ORACLE:
-            yield from self._oracle()
+            yield from self._check_oracle()
 
     def needed_files(self) -> list[str]:
         """Return the files that every worker reads when it loads the library."""
-        one = self.integration
+        integration = self.integration
         files = [self.integration.module]
-        for component in self.connection.clients.look(one.host).components if one.on_cloudhsm else ():
-            entry = component.configuration and component.configuration.of(one.cluster_id)
-            if entry and component.name == NEEDS[one.library].component:
+        for component in self.connection.clients.look(integration.host).components if integration.on_cloudhsm else ():
+            entry = component.configuration and component.configuration.of(integration.cluster_id)
+            if entry and component.name == NEEDS[integration.library].component:
                 files += filter(None, (component.path, entry.ca_file, entry.client_certificate, entry.client_key))
         return files
 
-    def _cluster(self) -> Iterator[Finding]:
-        one = self.integration
-        if not one.cluster_id:
+    def _check_cluster_and_client(self) -> Iterator[Finding]:
+        """Check the cluster and, unless it is emulated, SELinux and the host's CloudHSM client.
+
+        Only the component of the Client SDK that the integration's library uses is considered.
+        """
+        integration = self.integration
+        if not integration.cluster_id:
             return
-        cluster = self.connection.account.cluster(one.cluster_id)
-        component = NEEDS[one.library].component
+        cluster = self.connection.account.cluster(integration.cluster_id)
+        component = NEEDS[integration.library].component
         yield cluster_finding(cluster, intended_size(self.connection.context_of(cluster)))
-        if not one.on_cloudhsm:
+        if not integration.on_cloudhsm:
             return
-        yield from selinux_findings(one, self.host.software())
-        ((_, outcome),) = self.connection.use(ClientChecks).check(cluster, [one.host], seconds=seconds_left())
+        yield from selinux_findings(integration, self.host.software())
+        ((_, outcome),) = self.connection.use(ClientChecks).check(cluster, [integration.host], seconds=seconds_left())
         if isinstance(outcome, Failed):
             raise outcome.error
-        found = {each.what: each for each in outcome.value if each.component == component}
-        wrong = [
-            Finding("client", FindingLevel(each.level), f"{component}: {what}: {each.says}", each.fix)
-            for what, each in found.items()
-            if each.fix
+        client_findings = {finding.what: finding for finding in outcome.value if finding.component == component}
+        problems = [
+            Finding("client", FindingLevel(finding.level), f"{component}: {check_name}: {finding.says}", finding.fix)
+            for check_name, finding in client_findings.items()
+            if finding.fix
         ]
-        if not found:
-            fix = f"install cloudhsm-{component}, then " + Command("client configure", one.host, cluster=SAME_CLUSTER)
-            wrong.append(bad("client", f"{one.host} has no configuration for {component}", fix))
-        if one.product is Product.ORACLE and "version" in found and version_of(found["version"].says) < (5, 6):
-            wrong.append(bad("client", "Oracle needs Client SDK 5.6 or later", "update the CloudHSM client"))
-        yield from wrong or [ok("client", f"{component} is configured for {cluster.cluster_id}")]
+        if not client_findings:
+            fix = f"install cloudhsm-{component}, then " + Command(
+                "client configure", integration.host, cluster=SAME_CLUSTER
+            )
+            problems.append(bad("client", f"{integration.host} has no configuration for {component}", fix))
+        if (
+            integration.product is Product.ORACLE
+            and "version" in client_findings
+            and version_of(client_findings["version"].says) < (5, 6)
+        ):
+            problems.append(bad("client", "Oracle needs Client SDK 5.6 or later", "update the CloudHSM client"))
+        yield from problems or [ok("client", f"{component} is configured for {cluster.cluster_id}")]
 
-    def _oracle(self) -> Iterator[Finding]:
-        one = self.integration
+    def _check_oracle(self) -> Iterator[Finding]:
+        """Check Oracle's release, its library folder, and that sqlnet.ora names no other key store."""
+        integration = self.integration
         files = self.host.files
         sqlnet = oracle.sqlnet_file(self.integration)
-        yield oracle.release_finding(one.home, files.find(f"{one.home}/lib", "libclntsh.so.*"))
-        yield oracle.folder_finding(one, files.find(oracle.LIBRARY_FOLDER, "*"))
-        yield oracle.wallet_finding(one, files.read([sqlnet]).get(sqlnet, HostFile()).content)
+        yield oracle.release_finding(integration.home, files.find(f"{integration.home}/lib", "libclntsh.so.*"))
+        yield oracle.folder_finding(integration, files.find(oracle.LIBRARY_FOLDER, "*"))
+        yield oracle.wallet_finding(integration, files.read([sqlnet]).get(sqlnet, HostFile()).content)

@@ -1,4 +1,9 @@
-"""The values of a token's variables. They can be passwords, so records and plans have only their names."""
+"""Finds the values of the environment variables that a token's PKCS#11 module needs.
+
+An integration, a service that uses keys on the token, must run with these variables. The values can be passwords, so
+the integration's record and plans hold only the names. Planning, applying and checking look the values up here: in the
+context, or in the private file `environment` on the service's host.
+"""
 
 from __future__ import annotations
 
@@ -14,38 +19,49 @@ from hsmctl.integration.rules.integration import Integration
 from hsmctl.integration.rules.plain_text import assigned
 
 
-def stored_values(host: ServiceHost, one: Integration) -> dict[str, str]:
-    """The values in the integration's private file on the host."""
-    path = one.path("environment")
-    if one.token_variables:
+def stored_values(host: ServiceHost, integration: Integration) -> dict[str, str]:
+    """Read the variables from the integration's private file on the host; empty if its token has none."""
+    path = integration.path("environment")
+    if integration.token_variables:
         return assigned(host.files.read([path]).get(path, HostFile()).content)
     return {}
 
 
-def configured_values(connection: Connection, one: Integration) -> dict[str, str]:
-    """The variables of the token in the context. CloudHSM's library has its own configuration on the host."""
-    tokens = (each for each in connection.context.tokens if each.name == one.token and not one.cluster_id)
-    return {name: value for each in tokens for name, value in each.environment.items()}
+def configured_values(connection: Connection, integration: Integration) -> dict[str, str]:
+    """Return the variables that the context sets for the integration's token.
+
+    A cluster has none, because the CloudHSM library has its own configuration on the host.
+    """
+    tokens = (
+        token for token in connection.context.tokens if token.name == integration.token and not integration.cluster_id
+    )
+    return {name: value for token in tokens for name, value in token.environment.items()}
 
 
 @contextmanager
-def redacted_values(connection: Connection, host: ServiceHost, one: Integration) -> Iterator[None]:
-    """Make the values known as secrets, so that they are taken out of what a failing program writes."""
-    known = known_values(connection, host, one)
-    secrets = [Secret(known[name]) for name in one.token_variables if name in known]
+def redacted_values(connection: Connection, host: ServiceHost, integration: Integration) -> Iterator[None]:
+    """Redact the values of the token's variables from error output while the block runs.
+
+    A value is redacted for as long as a `Secret` holds it, which is why the list is kept until the end.
+    """
+    values = known_values(connection, host, integration)
+    secrets = [Secret(values[name]) for name in integration.token_variables if name in values]
     yield
     secrets.clear()
 
 
-def known_values(connection: Connection, host: ServiceHost, one: Integration) -> dict[str, str]:
-    """The values from an earlier version's record or plan, else from the context, else from the host."""
-    return {**stored_values(host, one), **configured_values(connection, one), **one.variables}
+def known_values(connection: Connection, host: ServiceHost, integration: Integration) -> dict[str, str]:
+    """Return all values that can be found.
+
+    Those in a record or plan of an earlier hsmctl version take precedence, then the context's, then the host's.
+    """
+    return {**stored_values(host, integration), **configured_values(connection, integration), **integration.variables}
 
 
-def token_values(connection: Connection, host: ServiceHost, one: Integration) -> dict[str, str]:
-    """The value of each variable; raises Conflict if one is not known."""
-    known = known_values(connection, host, one)
-    for name in (each for each in one.token_variables if each not in known):
-        why = f"it is set neither for the token {one.token} in this context nor in {one.host}"
+def token_values(connection: Connection, host: ServiceHost, integration: Integration) -> dict[str, str]:
+    """Return the value of each of the token's variables; raise Conflict if one cannot be found."""
+    values = known_values(connection, host, integration)
+    for name in (variable for variable in integration.token_variables if variable not in values):
+        why = f"it is set neither for the token {integration.token} in this context nor in {integration.host}"
         raise Conflict(f"no value for {name}", why, "add it to the environment of the token")
-    return {name: known[name] for name in one.token_variables}
+    return {name: values[name] for name in integration.token_variables}

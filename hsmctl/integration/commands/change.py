@@ -1,4 +1,9 @@
-"""`integration plan`, `apply` and `remove`."""
+"""The commands `integration plan`, `integration apply` and `integration remove`.
+
+They set up or remove an integration: a server or program on a client host that uses keys on an HSM. `IntegrationPlans`
+builds the plan. `plan` prints it with the diff of each file, while `apply` and `remove` pass it to `run_change`, which
+asks for confirmation and runs it.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IntegrationPlanShown:
-    """A plan with the changes of its files."""
+    """The output of `integration plan`: the plan, and the diff of each file that it changes."""
 
     plan: PlanShown
     files: Mapping[str, str]
@@ -39,11 +44,13 @@ class IntegrationPlanShown:
 def plan(session: Session, wanted: IntegrationOptions) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
     session.check_account()
-    planned = _plans(session).apply(wanted)
-    made = session.connection.operations.with_preconditions(planned.plan)
-    document = IntegrationPlanShown(plan=plan_document(made), files=planned.differences)
+    planned = _plan_service(session).apply(wanted)
+    checked_plan = session.connection.operations.with_preconditions(planned.plan)
+    document = IntegrationPlanShown(plan=plan_document(checked_plan), files=planned.differences)
     return session.show(
-        _view(session.out.runnable(made)), document, code=ExitCode.CONFLICT if made.unmet else ExitCode.OK
+        _plan_view(session.out.runnable(checked_plan)),
+        document,
+        code=ExitCode.CONFLICT if checked_plan.unmet else ExitCode.OK,
     )
 
 
@@ -62,7 +69,7 @@ def apply(session: Session, wanted: IntegrationOptions, options: ChangeOptions) 
     Options that are left out keep their values. The service is restarted only after the test of its configuration. If
     that test or a TLS handshake fails, the earlier files are put back.
     """
-    return run_change(session, options, lambda: _plans(session).apply(wanted).plan)
+    return run_change(session, options, lambda: _plan_service(session).apply(wanted).plan)
 
 
 @verb("remove", "hsmctl integration remove web --dry-run", "hsmctl integration remove web --host app1")
@@ -71,32 +78,33 @@ def apply(session: Session, wanted: IntegrationOptions, options: ChangeOptions) 
 @changes
 def remove(session: Session, name: str, host: str, options: ChangeOptions) -> int:
     """Remove everything that `integration apply` wrote on a host. The keys stay on the HSM."""
-    return run_change(session, options, lambda: _plans(session).remove(name, host))
+    return run_change(session, options, lambda: _plan_service(session).remove(name, host))
 
 
-def _plans(session: Session) -> IntegrationPlans:
+def _plan_service(session: Session) -> IntegrationPlans:
+    """Return the planning service, which is imported only when a command needs it."""
     from hsmctl.integration.plans import IntegrationPlans
 
     return session.connection.use(IntegrationPlans)
 
 
-def _view(made: Plan) -> View[IntegrationPlanShown]:
-    """Return the view of this plan, whose checks are folded unless the page is wide."""
+def _plan_view(checked_plan: Plan) -> View[IntegrationPlanShown]:
+    """Return the view that prints this plan; its preconditions are listed in full only with `-o wide`."""
 
     def lines(shown: IntegrationPlanShown, page: Page) -> Iterator[str]:
         if page.wide:
-            return _lines(shown, page)
-        return chain(_file_lines(shown), short_plan_lines(made, page.clusters))
+            return _full_plan_lines(shown, page)
+        return chain(_diff_lines(shown), short_plan_lines(checked_plan, page.clusters))
 
     return replace(PLAN, lines=lines)
 
 
-def _lines(shown: IntegrationPlanShown, page: Page) -> Iterator[str]:
-    yield from _file_lines(shown)
+def _full_plan_lines(shown: IntegrationPlanShown, page: Page) -> Iterator[str]:
+    yield from _diff_lines(shown)
     yield from plan_lines(shown.plan, page.clusters)
 
 
-def _file_lines(shown: IntegrationPlanShown) -> Iterator[str]:
+def _diff_lines(shown: IntegrationPlanShown) -> Iterator[str]:
     for path, difference in shown.files.items():
         yield path
         yield from (f"  {line.expandtabs(4)}" for line in difference.splitlines())
@@ -104,5 +112,5 @@ def _file_lines(shown: IntegrationPlanShown) -> Iterator[str]:
 
 
 PLAN: View[IntegrationPlanShown] = View(
-    schema="integration.plan@1", document=IntegrationPlanShown, lines=_lines, names=lambda shown: shown.files
+    schema="integration.plan@1", document=IntegrationPlanShown, lines=_full_plan_lines, names=lambda shown: shown.files
 )

@@ -1,4 +1,9 @@
-"""`integration check`."""
+"""The command `integration check`, and its output for people and for monitoring systems.
+
+An integration is a server or program on a client host that uses keys on an HSM. `IntegrationChecks` returns its
+findings. Each finding is the result of one check: `what` names the check, `says` is the message, and `fix` is the next
+step. `integration guide` reuses `exit_code` and `finding_lines`.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ from hsmctl.integration.rules.finding import summary, worst
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IntegrationResult:
-    """The check of one integration."""
+    """The findings about one integration; `level` is the worst of their levels."""
 
     name: str | None
     """Null for a host whose integrations could not be listed."""
@@ -47,63 +52,76 @@ def check(session: Session, names: tuple[str, ...], hosts: tuple[str, ...], pass
     session.check_account()
     results = tuple(
         IntegrationResult(
-            name=each.name or None,
-            host=each.host,
-            level=worst(each.findings),
-            findings=each.findings,
+            name=checked_integration.name or None,
+            host=checked_integration.host,
+            level=worst(checked_integration.findings),
+            findings=checked_integration.findings,
         )
-        for each in session.connection.use(IntegrationChecks).check(names, hosts, password_file, seconds=seconds_left())
+        for checked_integration in session.connection.use(IntegrationChecks).check(
+            names, hosts, password_file, seconds=seconds_left()
+        )
     )
-    return session.show(CHECK, results, code=exit_code(_findings(results)))
+    return session.show(CHECK, results, code=exit_code(_all_findings(results)))
 
 
 def exit_code(findings: Sequence[Finding]) -> ExitCode:
-    """The exit code for these findings."""
-    if all(each.level is FindingLevel.UNKNOWN for each in findings):
+    """Return UNKNOWN if all findings are unknown, else NO for a bad one, PARTIAL for an unknown one, or OK."""
+    if all(finding.level is FindingLevel.UNKNOWN for finding in findings):
         return ExitCode.UNKNOWN
     return {FindingLevel.BAD: ExitCode.NO, FindingLevel.UNKNOWN: ExitCode.PARTIAL}.get(worst(findings), ExitCode.OK)
 
 
 def finding_lines(findings: Sequence[Finding], page: Page) -> Iterator[str]:
-    """Each finding in full, and each fix once."""
-    told = {""}
-    for each in findings:
-        line = f"  {each.level.mark.glyph} {each.what}: {each.says}"
+    """Yield the findings, wrapped to the page. A fix that several of them share is printed only once."""
+    printed_fixes = {""}
+    for finding in findings:
+        line = f"  {finding.level.mark.glyph} {finding.what}: {finding.says}"
         yield from wrap(
             line, page.width or len(line), subsequent_indent="    ", break_long_words=False, break_on_hyphens=False
         )
-        if each.fix not in told:
-            told.add(each.fix)
-            yield from advice_lines("    next: ", each.fix)
+        if finding.fix not in printed_fixes:
+            printed_fixes.add(finding.fix)
+            yield from advice_lines("    next: ", finding.fix)
 
 
-def _findings(results: Sequence[IntegrationResult]) -> list[Finding]:
+def _all_findings(results: Sequence[IntegrationResult]) -> list[Finding]:
     return [finding for result in results for finding in result.findings]
 
 
 def _lines(results: tuple[IntegrationResult, ...], page: Page) -> Iterator[str]:
-    for each in results:
-        yield f"{each.level.mark.glyph} {f'{each.name} on ' if each.name else ''}{each.host}: {summary(each.findings)}"
-        yield from finding_lines([one for one in each.findings if page.wide or one.level is not FindingLevel.OK], page)
-
-
-def _cases(result: IntegrationResult) -> Iterator[Case]:
-    for what in dict.fromkeys(each.what for each in result.findings):
-        found = [each for each in result.findings if each.what == what]
-        yield Case(
-            labels={"client": result.host, "integration": result.name or "", "what": what},
-            level=worst(found).level,
-            says="\n".join(each.says for each in found if each.level is not FindingLevel.OK),
+    """Yield a summary of each integration and its findings; those that passed appear only with `-o wide`."""
+    for result in results:
+        yield (
+            f"{result.level.mark.glyph} {f'{result.name} on ' if result.name else ''}{result.host}: "
+            f"{summary(result.findings)}"
+        )
+        yield from finding_lines(
+            [finding for finding in result.findings if page.wide or finding.level is not FindingLevel.OK], page
         )
 
 
-def _verdict(results: tuple[IntegrationResult, ...]) -> Check:
-    named = sum(each.name is not None for each in results)
+def _monitoring_cases(result: IntegrationResult) -> Iterator[Case]:
+    """Yield one case for each kind of check, with the worst level and the messages that report a problem."""
+    for check_name in dict.fromkeys(finding.what for finding in result.findings):
+        findings = [finding for finding in result.findings if finding.what == check_name]
+        yield Case(
+            labels={"client": result.host, "integration": result.name or "", "what": check_name},
+            level=worst(findings).level,
+            says="\n".join(finding.says for finding in findings if finding.level is not FindingLevel.OK),
+        )
+
+
+def _monitoring_result(results: tuple[IntegrationResult, ...]) -> Check:
+    """Summarize the results for the monitoring formats, such as `-o nagios`."""
+    integration_count = sum(result.name is not None for result in results)
     return Check(
-        level=worst(_findings(results)).level,
-        says=f"{counted(named, 'integration')}: {summary(_findings(results))}",
-        figures={"integrations": named, "failing": sum(each.level is FindingLevel.BAD for each in results)},
-        cases=[case for each in results for case in _cases(each)],
+        level=worst(_all_findings(results)).level,
+        says=f"{counted(integration_count, 'integration')}: {summary(_all_findings(results))}",
+        figures={
+            "integrations": integration_count,
+            "failing": sum(result.level is FindingLevel.BAD for result in results),
+        },
+        cases=[case for result in results for case in _monitoring_cases(result)],
     )
 
 
@@ -111,8 +129,8 @@ CHECK: View[tuple[IntegrationResult, ...]] = View(
     schema="integration.check@1",
     document=tuple[IntegrationResult, ...],
     lines=_lines,
-    names=lambda results: [each.name for each in results if each.name],
+    names=lambda results: [result.name for result in results if result.name],
     items=lambda results: results,
     nothing="no integrations to check; to create one, see hsmctl help integrations",
-    check=_verdict,
+    check=_monitoring_result,
 )

@@ -1,4 +1,9 @@
-"""`integration guide`."""
+"""The command `integration guide`, which prints set-up instructions for a product.
+
+It serves the products that hsmctl cannot configure itself, such as IIS and Vault. `IntegrationGuides` fills in the
+cluster's values and checks the cluster, the crypto user and the keys. The guide for SQL Server is fixed text and needs
+no access to AWS.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ from hsmctl.integration.rules.options import check_form
 
 @dataclass(frozen=True, slots=True)
 class GuideShown:
-    """The steps for a product, and what was checked."""
+    """The output of `integration guide`: the instructions for a product, and the results of the checks."""
 
     product: str
     steps: tuple[GuideStep, ...]
@@ -53,12 +58,14 @@ def guide(
     if key and product == "vault":
         check_form("key label", key)
     session.check_account(cluster)
-    found = session.connection.account.only(cluster or None)
-    shown = GuideShown(product, *session.connection.use(IntegrationGuides).guide(product, found, values, password_file))
-    return session.show(GUIDE, shown, region=found.region, code=exit_code(shown.findings))
+    selected_cluster = session.connection.account.only(cluster or None)
+    shown = GuideShown(
+        product, *session.connection.use(IntegrationGuides).guide(product, selected_cluster, values, password_file)
+    )
+    return session.show(GUIDE, shown, region=selected_cluster.region, code=exit_code(shown.findings))
 
 
-def _lines(shown: GuideShown, page: Page) -> Iterator[str]:
+def _guide_lines(shown: GuideShown, page: Page) -> Iterator[str]:
     for number, step in enumerate(shown.steps, 1):
         yield from wrap(f"{number}. {step.says}", page.width or 120, subsequent_indent="   ", break_long_words=False)
         yield from (f"     {line}" for line in step.lines)
@@ -70,5 +77,5 @@ def _lines(shown: GuideShown, page: Page) -> Iterator[str]:
 
 
 GUIDE: View[GuideShown] = View(
-    schema="integration.guide@1", document=GuideShown, lines=_lines, names=lambda shown: [shown.product]
+    schema="integration.guide@1", document=GuideShown, lines=_guide_lines, names=lambda shown: [shown.product]
 )

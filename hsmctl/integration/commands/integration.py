@@ -1,4 +1,7 @@
-"""`integration`: servers and programs that use keys of an HSM."""
+"""The command group `integration`, for servers and programs that use keys on an HSM.
+
+The command tree loads `noun`, which lists the subcommands from the other modules of this folder.
+"""
 
 from __future__ import annotations
 

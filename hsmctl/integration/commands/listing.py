@@ -1,4 +1,8 @@
-"""`integration list` and `show`: the records on the hosts. Nothing is checked."""
+"""The commands `integration list` and `integration show`.
+
+An integration is a server or program that hsmctl has set up to use keys on an HSM. Its settings are stored in a JSON
+file on its client host, the record. These commands print the records, and do not check that the services work.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ from hsmctl.integration.rules.integration import Integration, ServiceKey
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IntegrationRow:
-    """An integration as its host records it."""
+    """The settings of an integration, as they are stored on its host."""
 
     name: str
     host: str
@@ -57,7 +61,7 @@ def list_integrations(session: Session, hosts: tuple[str, ...]) -> int:
     if listing.unread and not listing.integrations:
         raise next(iter(listing.unread.values()))
     warnings = tuple(f"could not read {host}: {error}" for host, error in listing.unread.items())
-    rows = tuple(_row(integration, session.connection.clock.now()) for integration in listing.integrations)
+    rows = tuple(_integration_row(integration, session.connection.clock.now()) for integration in listing.integrations)
     return session.show(LIST, rows, warnings=warnings, code=ExitCode.PARTIAL if warnings else ExitCode.OK)
 
 
@@ -68,25 +72,28 @@ def list_integrations(session: Session, hosts: tuple[str, ...]) -> int:
 def show(session: Session, name: str, host: str) -> int:
     """Show the keys, settings and files of an integration."""
     integration = session.connection.use(IntegrationRecords).find(name, host)
-    return session.show(SHOW, _row(integration, session.connection.clock.now()))
+    return session.show(SHOW, _integration_row(integration, session.connection.clock.now()))
 
 
-def _row(one: Integration, now: datetime) -> IntegrationRow:
+def _integration_row(integration: Integration, now: datetime) -> IntegrationRow:
+    """Convert a record to an output row, in which empty optional settings become None."""
     from hsmctl.integration.io.certificates import read_certificates
 
     certificates = [
-        read_certificates(key.certificate, f"the record of {one}")[0] for key in one.keys if key.certificate
+        read_certificates(key.certificate, f"the record of {integration}")[0]
+        for key in integration.keys
+        if key.certificate
     ]
-    same = ("name", "host", "product", "library", "module", "keys", "server_names", "user")
-    optional = ("cluster_id", "token", "crypto_user", "listen", "upstream", "unit")
-    values: dict[str, Any] = {name: getattr(one, name) or None for name in optional}
-    expires = min((f"{each.not_after:%Y-%m-%d}" for each in certificates), default=None)
+    copied_fields = ("name", "host", "product", "library", "module", "keys", "server_names", "user")
+    optional_fields = ("cluster_id", "token", "crypto_user", "listen", "upstream", "unit")
+    optional_values: dict[str, Any] = {name: getattr(integration, name) or None for name in optional_fields}
+    expires = min((f"{certificate.not_after:%Y-%m-%d}" for certificate in certificates), default=None)
     return IntegrationRow(
-        **{name: getattr(one, name) for name in same},
-        **values,
+        **{name: getattr(integration, name) for name in copied_fields},
+        **optional_values,
         expires=expires,
         expired=any(certificate.not_after <= now for certificate in certificates),
-        files=tuple(paths_of(one)),
+        files=tuple(paths_of(integration)),
     )
 
 
@@ -112,7 +119,7 @@ def _show_lines(row: IntegrationRow, _: Page) -> Iterator[str]:
     }
     yield f"{row.name} on {row.host}: {row.product}"
     for title, values in facts.items():
-        yield from (f"  {'' if place else title:<14}{value}" for place, value in enumerate(filter(None, values)))
+        yield from (f"  {'' if index else title:<14}{value}" for index, value in enumerate(filter(None, values)))
 
 
 _COLUMNS: tuple[Column[IntegrationRow], ...] = (

@@ -1,4 +1,9 @@
-"""The options that describe an integration."""
+"""The command-line options of the `integration` commands.
+
+`with_integration_options` adds the options that `plan` and `apply` share, and collects their values in one
+`IntegrationOptions`. It also reads the certificate files that they name. The other commands import single options from
+here.
+"""
 
 from __future__ import annotations
 
@@ -19,36 +24,45 @@ from hsmctl.integration.rules.options import KEY_TYPES, CertificateSource, Integ
 from hsmctl.key.commands.file_input import read_all
 
 
-def _text(
+def _string_option(
     *names: str,
     metavar: str,
     says: str,
     kind: click.ParamType[str] = click.STRING,
     cls: type[click.Option] = click.Option,
 ) -> Callable[[Callable[..., int]], Callable[..., int]]:
+    """Return a click option that takes a string and defaults to the empty string."""
     return click.option(*names, cls=cls, metavar=metavar, type=kind, default="", help=says)
 
 
-host_option = _text("--host", metavar="CLIENT", says="Client host; needed if the context has several.")
+host_option = _string_option("--host", metavar="CLIENT", says="Client host; needed if the context has several.")
 hosts_option = click.option(
     "--host", "hosts", multiple=True, metavar="CLIENT", help="Client host. Can be repeated. Default: all."
 )
-cluster_option = _text(
+cluster_option = _string_option(
     "--cluster", metavar="ID", kind=CLUSTER_NAME, says="Id or name of the cluster; needed if there are several."
 )
-crypto_user_option = _text("--crypto-user", metavar="NAME", says="Crypto user of the service. Default: the context's.")
-password_option = _text("--password-file", metavar="FILE", says="File with that user's password. Default: a prompt.")
+crypto_user_option = _string_option(
+    "--crypto-user", metavar="NAME", says="Crypto user of the service. Default: the context's."
+)
+password_option = _string_option(
+    "--password-file", metavar="FILE", says="File with that user's password. Default: a prompt."
+)
 _OPTIONS = (
     click.argument("name"),
     click.option(
-        "--product", type=click.Choice([each.value for each in Product]), help="Server or program that uses the keys."
+        "--product",
+        type=click.Choice([product.value for product in Product]),
+        help="Server or program that uses the keys.",
     ),
     host_option,
     click.option(
         "--server-name", "server_names", multiple=True, metavar="NAME", help="DNS name of the site. Can be repeated."
     ),
-    _text("--listen", metavar="[IP:]PORT", says="Where the site listens. Default: 443."),
-    _text("--upstream", metavar="HOST:PORT", says="HTTP server that gets the requests. Default: answer with 204."),
+    _string_option("--listen", metavar="[IP:]PORT", says="Where the site listens. Default: 443."),
+    _string_option(
+        "--upstream", metavar="HOST:PORT", says="HTTP server that gets the requests. Default: answer with 204."
+    ),
     click.option("--key", "keys", multiple=True, metavar="KEY", help="Existing key. Can be repeated."),
     click.option(
         "--generate",
@@ -63,15 +77,17 @@ _OPTIONS = (
         metavar="FILE",
         help="Certificate of a key or of its issuers. Can be repeated.",
     ),
-    _text("--csr-out", "csr_folder", metavar="FOLDER", says="Only write certificate signing requests to this folder."),
-    _text("--ca-key", metavar="KEY", says="Issue the certificates with this CA key."),
-    _text(
+    _string_option(
+        "--csr-out", "csr_folder", metavar="FOLDER", says="Only write certificate signing requests to this folder."
+    ),
+    _string_option("--ca-key", metavar="KEY", says="Issue the certificates with this CA key."),
+    _string_option(
         "--ca-cert",
         "ca_certificate",
         metavar="FILE",
         says="Certificate of the CA. Default: the one stored with its key.",
     ),
-    _text(
+    _string_option(
         "--ca-on",
         "ca_token",
         metavar="TOKEN",
@@ -79,7 +95,7 @@ _OPTIONS = (
         cls=Rare,
     ),
     click.option("--self-signed", is_flag=True, help="Make self-signed certificates, for tests."),
-    _text(
+    _string_option(
         "--subject", metavar="NAME", says="Subject of new certificates. Default: CN=the first server name.", cls=Rare
     ),
     click.option(
@@ -91,7 +107,7 @@ _OPTIONS = (
         help="Days until new certificates expire.",
     ),
     cluster_option,
-    _text(
+    _string_option(
         "--on",
         "token",
         kind=Completed("replica"),
@@ -103,14 +119,20 @@ _OPTIONS = (
     click.option(
         "--library",
         cls=Rare,
-        type=click.Choice([each.value for each in HsmLibrary]),
+        type=click.Choice([library.value for library in HsmLibrary]),
         metavar="NAME",
         help="Provider or engine; see hsmctl help integrations. Default: the first that the host allows.",
     ),
-    _text("--module", metavar="PATH", says="PKCS#11 module on the host. Default: the configured one.", cls=Rare),
-    _text("--user", metavar="NAME", says="Account that runs the program, if its configuration names none.", cls=Rare),
-    _text("--unit", metavar="NAME", says="systemd service that gets the environment. Default: the server's.", cls=Rare),
-    _text(
+    _string_option(
+        "--module", metavar="PATH", says="PKCS#11 module on the host. Default: the configured one.", cls=Rare
+    ),
+    _string_option(
+        "--user", metavar="NAME", says="Account that runs the program, if its configuration names none.", cls=Rare
+    ),
+    _string_option(
+        "--unit", metavar="NAME", says="systemd service that gets the environment. Default: the server's.", cls=Rare
+    ),
+    _string_option(
         "--home",
         metavar="FOLDER",
         says="ORACLE_HOME, or the folder of Tomcat's server.xml. Default: detected.",
@@ -120,40 +142,48 @@ _OPTIONS = (
 
 
 def with_integration_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options; the command gets them as `wanted`."""
+    """Add the options of `plan` and `apply`; the command gets their values as the parameter `wanted`."""
 
     @functools.wraps(function)
     def call(session: Session, **typed: object) -> int:
-        source = _source(_taken(CertificateSource, typed))
-        return function(session, wanted=_options(_taken(IntegrationOptions, typed), source), **typed)
+        source = _build_certificate_source(_pop_fields(CertificateSource, typed))
+        return function(session, wanted=_build_options(_pop_fields(IntegrationOptions, typed), source), **typed)
 
     for option in reversed(_OPTIONS):
         option(call)
     return call
 
 
-def _taken(kind: type[CertificateSource | IntegrationOptions], typed: dict[str, object]) -> dict[str, Any]:
-    """Remove the values that are fields of a class."""
-    return {each.name: typed.pop(each.name) for each in fields(kind) if each.name in typed}
+def _pop_fields(
+    dataclass_type: type[CertificateSource | IntegrationOptions], option_values: dict[str, object]
+) -> dict[str, Any]:
+    """Remove from `option_values` the entries that are fields of the dataclass, and return them."""
+    return {
+        field.name: option_values.pop(field.name) for field in fields(dataclass_type) if field.name in option_values
+    }
 
 
-def _source(typed: dict[str, Any]) -> CertificateSource:
-    typed["files"] = {path: _read(path) for path in typed["files"]}
-    typed["ca_certificate"] = _read(typed["ca_certificate"]) if typed["ca_certificate"] else b""
-    typed["csr_folder"] = absolute(typed["csr_folder"])
-    return CertificateSource(**typed)
+def _build_certificate_source(option_values: dict[str, Any]) -> CertificateSource:
+    """Build the certificate source, with the contents of the certificate files in place of their paths."""
+    option_values["files"] = {path: _read_certificate_file(path) for path in option_values["files"]}
+    option_values["ca_certificate"] = (
+        _read_certificate_file(option_values["ca_certificate"]) if option_values["ca_certificate"] else b""
+    )
+    option_values["csr_folder"] = absolute(option_values["csr_folder"])
+    return CertificateSource(**option_values)
 
 
-def _options(typed: dict[str, Any], source: CertificateSource) -> IntegrationOptions:
-    typed["product"] = typed["product"] and Product(typed["product"])
-    typed["library"] = typed["library"] and HsmLibrary(typed["library"])
-    typed["password_file"] = absolute(typed["password_file"])
-    names = (name.strip().lower() for names in typed["server_names"] for name in names.split(","))
-    typed["server_names"] = tuple(dict.fromkeys(filter(None, names)))
-    return IntegrationOptions(**typed, certificates=source)
+def _build_options(option_values: dict[str, Any], source: CertificateSource) -> IntegrationOptions:
+    """Build the options. Server names are split at commas, put in lower case and freed of duplicates."""
+    option_values["product"] = option_values["product"] and Product(option_values["product"])
+    option_values["library"] = option_values["library"] and HsmLibrary(option_values["library"])
+    option_values["password_file"] = absolute(option_values["password_file"])
+    names = (name.strip().lower() for names in option_values["server_names"] for name in names.split(","))
+    option_values["server_names"] = tuple(dict.fromkeys(filter(None, names)))
+    return IntegrationOptions(**option_values, certificates=source)
 
 
-def _read(path: str) -> bytes:
+def _read_certificate_file(path: str) -> bytes:
     if data := read_all(path, "certificate", seconds_left()):
         return data
     raise UsageError(path, "the file is empty", "give a certificate, as PEM or DER")

@@ -1,1 +1,1 @@
-"""Shell scripts on client hosts, and X.509 certificates."""
+"""Runs shell scripts on client hosts and parses X.509 certificates for the `integration` commands."""

@@ -1,4 +1,9 @@
-"""Reads the certificates of services, verifies their chains, and orders them as a TLS server sends them."""
+"""Parses the certificates of services, verifies their chains, and orders them as a TLS server sends them.
+
+`integration apply` uses this module to attach the operator's certificates to a key, and `integration check` to verify
+those on the host. Certificates are passed as PEM text. A `ServiceKey` holds the chain that the server sends in
+`certificate`, and the root, which is not sent, in `root`.
+"""
 
 from __future__ import annotations
 
@@ -20,66 +25,90 @@ from hsmctl.key.io.chains import CertificateChain, is_root
 
 
 def read_certificates(pem: str, what: str) -> list[ServiceCertificate]:
-    """The certificates in a text; raises Conflict if there is none or one is damaged."""
+    """Parse all certificates in PEM text; raise Conflict if there is none or one is damaged.
+
+    Args:
+        source: Where the text comes from, for the error message.
+    """
     try:
-        return [_certificate(each) for each in x509.load_pem_x509_certificates(pem.encode())]
+        return [_to_service_certificate(certificate) for certificate in x509.load_pem_x509_certificates(pem.encode())]
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
         raise Conflict(what, "it holds no valid certificate", "give the certificate with --cert") from error
 
 
-def with_chain(key: ServiceKey, own: str, given: str, now: datetime) -> ServiceKey:
-    """The key with a certificate and its issuers among those given, PEM; raises Conflict if clients refuse them."""
-    chain = _chain(own + given, now)
+def with_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, now: datetime) -> ServiceKey:
+    """Return the key with its certificate, the ordered chain of issuers, and the root.
+
+    Raises Conflict if clients would reject the chain.
+
+    Args:
+        leaf_pem: The key's own certificate.
+        issuers_pem: Certificates in any order, from which the issuers are picked.
+    """
+    chain = _build_chain(leaf_pem + issuers_pem, now)
     if fault := chain.fault(now):
         raise Conflict(f"the certificate chain of {key.label} is not valid", fault, "ask the CA for its current chain")
-    return replace(key, certificate=_pem(chain.path[0], *chain.sent), root=_root(chain))
+    return replace(key, certificate=_pem(chain.path[0], *chain.sent), root=_root_pem(chain))
 
 
-def root_of(authorities: str, now: datetime) -> str:
-    """The root among the certificates of a CA, which begin with its own; PEM."""
-    return _root(_chain(authorities, now))
+def root_of(ca_pem: str, now: datetime) -> str:
+    """Return the root among a CA's certificates as PEM, or an empty string if there is none.
+
+    Args:
+        ca_pem: The CA's own certificate, followed by any others.
+    """
+    return _root_pem(_build_chain(ca_pem, now))
 
 
-def chain_finding(one: Integration, key: ServiceKey, sent: str, now: datetime) -> Finding:
-    """Whether clients can verify the certificates that a service sends, PEM."""
-    chain = _chain(sent + key.root, now)
-    what = "chain"
-    its = f"the chain of {key.label}"
+def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now: datetime) -> Finding:
+    """Check whether clients can verify the certificates that a service sends for this key."""
+    chain = _build_chain(sent_pem + key.root, now)
+    check_name = "chain"
+    chain_name = f"the chain of {key.label}"
     fix = (
-        one.command("apply").changed(options={"--cert": Blank("FILE")})
+        integration.command("apply").changed(options={"--cert": Blank("FILE")})
         + ", with the certificate and those of all its issuers"
     )
     if fault := chain.fault(now):
-        return bad(what, f"{its} is not valid: {fault}", fix)
+        return bad(check_name, f"{chain_name} is not valid: {fault}", fix)
     if not chain.missing:
-        return ok(what, f"{its} is verified up to its root" if chain.path[1:] else f"{key.label} is self-signed")
+        return ok(
+            check_name, f"{chain_name} is verified up to its root" if chain.path[1:] else f"{key.label} is self-signed"
+        )
     if key.root:
-        return warn(what, f"{its} lacks the intermediate certificate {chain.missing}, and does not reach its root", fix)
+        return warn(
+            check_name,
+            f"{chain_name} lacks the intermediate certificate {chain.missing}, and does not reach its root",
+            fix,
+        )
     if chain.sent:  # CAs hand out chains without their root
-        return ok(what, f"{its} is verified up to its last issuer, {chain.missing}, which clients must have")
-    says = (
-        f"{its} does not include the issuer {chain.missing}; clients cannot verify it unless that is a root "
+        return ok(
+            check_name, f"{chain_name} is verified up to its last issuer, {chain.missing}, which clients must have"
+        )
+    message = (
+        f"{chain_name} does not include the issuer {chain.missing}; clients cannot verify it unless that is a root "
         "that they trust"
     )
-    return warn(what, says, fix)
+    return warn(check_name, message, fix)
 
 
-def _chain(pem: str, now: datetime) -> CertificateChain:
+def _build_chain(pem: str, now: datetime) -> CertificateChain:
+    """Build the chain of the first certificate in the PEM text from the certificates that follow it."""
     first, *others = x509.load_pem_x509_certificates(pem.encode())
     return CertificateChain.of(first, others, now)
 
 
-def _root(chain: CertificateChain) -> str:
-    """The root that it reaches, else one that was given and that it should reach."""
-    roots = (each for each in (chain.path[-1], *chain.unused) if is_root(each))
+def _root_pem(chain: CertificateChain) -> str:
+    """Return the root that the chain reaches, or else a supplied root that it does not reach; empty if none."""
+    roots = (certificate for certificate in (chain.path[-1], *chain.unused) if is_root(certificate))
     return next(map(_pem, roots), "")
 
 
 def _pem(*certificates: x509.Certificate) -> str:
-    return "".join(each.public_bytes(Encoding.PEM).decode() for each in certificates)
+    return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in certificates)
 
 
-def _certificate(certificate: x509.Certificate) -> ServiceCertificate:
+def _to_service_certificate(certificate: x509.Certificate) -> ServiceCertificate:
     return ServiceCertificate(
         pem=_pem(certificate),
         subject=certificate.subject.rfc4514_string(),

@@ -1,4 +1,8 @@
-"""Runs shell scripts on a host. They go through standard input, so no value is in the command line of the shell."""
+"""Runs shell scripts on a client host, with sudo if the context says so.
+
+`shell_files.py` and `shell_host.py` do all their work on a host through `HostShell`. A script is sent on standard
+input, so that no value in it, such as a PIN, appears in the shell's command line.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.sudo import sudo_fix
 
 COMMAND_SECONDS = 150
-"""Time limit of one command; systemd gives a service 90 seconds to stop."""
+"""The time limit of one command. It exceeds the 90 seconds that systemd gives a service to stop."""
 _PRELUDE = 'set -e; umask 022; cd /; export LC_ALL=C PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"'
 
 
@@ -24,25 +28,27 @@ class HostShell:
     sudo: bool = False
 
     def run(self, what: str, *script: str) -> str:
-        """The output of a script, which ends at its first error. A script that arrives in part does not start.
+        """Run a script, which stops at its first error, and return its standard output.
 
-        Raises:
-            Denied: sudo refused.
-            Conflict: the script failed; `what` names it.
+        The script is wrapped in braces, so that it does not start if only part of it arrives. Raises Denied if sudo
+        refuses, and Conflict if the script fails.
+
+        Args:
+            what: What the script does, such as "reading files", for the error message.
         """
         text = "\n".join(("{", _PRELUDE, *script, "} </dev/null", ""))
         command = ("sudo", "-n", "--", "sh", "-s") if self.sudo else ("sh", "-s")
-        done = self.host.run(command, text.encode(errors="surrogateescape"), time.monotonic() + COMMAND_SECONDS + 10)
-        if not done.status:
-            return done.stdout.decode(errors="replace")
-        said = _complaint(done.stderr) or f"exit code {done.status}"
-        if said.startswith("sudo:"):
-            raise Denied(f"sudo on {self.host.name}", said, sudo_fix(said, "sh"))
-        raise Conflict(f"{what} failed on {self.host.name}", said, "fix this on the host, and try again")
+        result = self.host.run(command, text.encode(errors="surrogateescape"), time.monotonic() + COMMAND_SECONDS + 10)
+        if not result.status:
+            return result.stdout.decode(errors="replace")
+        error_text = _error_summary(result.stderr) or f"exit code {result.status}"
+        if error_text.startswith("sudo:"):
+            raise Denied(f"sudo on {self.host.name}", error_text, sudo_fix(error_text, "sh"))
+        raise Conflict(f"{what} failed on {self.host.name}", error_text, "fix this on the host, and try again")
 
 
-def _complaint(stderr: bytes) -> str:
-    """What a program wrote, as one line and without secrets or the notices of Java and HAProxy."""
+def _error_summary(stderr: bytes) -> str:
+    """Return standard error as one short line, without secrets or the notices of Java and HAProxy."""
     lines = redact(stderr.decode(errors="replace")).splitlines()
     words = " ".join(line for line in lines if not line.startswith(("Picked up ", "[NOTICE]"))).split()
     return shortened(printable(" ".join(words)), 600)

@@ -1,4 +1,9 @@
-"""Reads, writes and restores the files of a host, with a POSIX shell and GNU coreutils."""
+"""Reads, writes, backs up and restores files on a client host, with a POSIX shell and GNU coreutils.
+
+The `integration` commands use `ServiceFiles` for a service's configuration and PIN files. Each method runs one script
+on the host, and file contents travel in base64. The scripts identify a file by its index in the list of paths, both in
+their output and in the backup folder.
+"""
 
 from __future__ import annotations
 
@@ -42,49 +47,65 @@ done"""
 
 @dataclass(frozen=True, slots=True)
 class ServiceFiles:
-    """The files of one host."""
+    """Access to the files of one host through its shell."""
 
     shell: HostShell
 
     def find(self, folder: str, pattern: str) -> Sequence[str]:
-        """The paths in a folder that match a pattern with *, ? and [a-z]."""
+        """Return the paths in a folder that match a glob pattern with *, ? and [a-z]."""
         pieces = re.split(r"([*?]|\[[!^]?[\w.-]+\])", f"{folder}/{pattern}")
-        word = "".join(each.replace("[^", "[!") if place % 2 else quote(each) for place, each in enumerate(pieces))
-        script = f'for path in {word}; do [ ! -e "$path" ] || printf "path %s\\n" "$path"; done'
+        quoted_pattern = "".join(
+            piece.replace("[^", "[!") if index % 2 else quote(piece) for index, piece in enumerate(pieces)
+        )
+        script = f'for path in {quoted_pattern}; do [ ! -e "$path" ] || printf "path %s\\n" "$path"; done'
         return re.findall(r"^path (.*)$", self.shell.run(f"listing {folder}/{pattern}", script), re.MULTILINE)
 
     def read(self, paths: Sequence[str], *, dangling: bool = False) -> Mapping[str, HostFile]:
-        """Those of the files and folders that exist, and links to nothing if they are wanted.
+        """Read the files and folders, and return those that exist, by path.
 
-        Libraries (*.so) have their SHA-256 as content.
+        The content of a folder is empty, and that of a library (*.so) is its SHA-256.
+
+        Args:
+            dangling: Whether broken symbolic links are returned too.
         """
-        said = self.shell.run("reading files", f"set -- {join(paths)}", _READ)
-        links = re.findall(r"^dangling ([0-9]+)$", said, re.MULTILINE) if dangling else ()
-        return {paths[int(place)]: HostFile(dangling=True) for place in links} | {
-            paths[int(place)]: HostFile(base64.b64decode(content).decode(errors="surrogateescape"), int(mode, 8), owner)
-            for place, mode, owner, content in _FILE.findall(said)
+        output = self.shell.run("reading files", f"set -- {join(paths)}", _READ)
+        broken_links = re.findall(r"^dangling ([0-9]+)$", output, re.MULTILINE) if dangling else ()
+        return {paths[int(index)]: HostFile(dangling=True) for index in broken_links} | {
+            paths[int(index)]: HostFile(base64.b64decode(content).decode(errors="surrogateescape"), int(mode, 8), owner)
+            for index, mode, owner, content in _FILE.findall(output)
         }
 
     def write(self, changes: FileChanges) -> None:
-        """Write every file beside its place, and only then move them all there."""
-        written = [(path, change) for path, change in changes.items() if change]
-        places = range(len(written))
+        """Write all contents to temporary files, and only then move them into place.
+
+        Finally, the paths whose change is None are deleted, in reverse order.
+        """
+        files_to_write = [(path, change) for path, change in changes.items() if change]
+        indexes = range(len(files_to_write))
         self.shell.run(
             "writing files",
-            "trap 'rm -f " + " ".join(f'"$new{place}"' for place in places) + "' EXIT",
-            *(line for place, (path, change) in enumerate(written) for line in _staging(place, path, change)),
-            *(f'mv -fT "$new{place}" "$path{place}"' for place in places),
+            "trap 'rm -f " + " ".join(f'"$new{index}"' for index in indexes) + "' EXIT",
+            *(
+                line
+                for index, (path, change) in enumerate(files_to_write)
+                for line in _temp_file_script(index, path, change)
+            ),
+            *(f'mv -fT "$new{index}" "$path{index}"' for index in indexes),
             f"rm -f {join(path for path in reversed(list(changes)) if changes[path] is None)}",
         )
 
     def save(self, paths: Sequence[str], folder: str) -> None:
-        """Keep a copy of the files in a private folder."""
+        """Back up the files in a private folder on the host, replacing an earlier backup there."""
         self.shell.run("saving files", f"folder={quote(folder)}; set -- {join(paths)}", _SAVE)
 
     def restore(self, paths: Sequence[str], folder: str) -> None:
-        """Put back what `save` found, and delete files that did not exist then; nothing if the folder is gone.
+        """Restore the files that `save` backed up, and delete those that did not exist then.
 
-        The paths are those of `save`; an empty one is skipped.
+        Nothing happens if the backup folder is gone.
+
+        Args:
+            paths: The list that `save` was given, in the same order. An empty string in place of a path skips that
+                file.
         """
         self.shell.run("restoring files", f"folder={quote(folder)}; set -- {join(paths)}", _RESTORE)
 
@@ -93,10 +114,14 @@ class ServiceFiles:
         self.shell.run("deleting folders", f"rm -rf {join(folders)}", f"rmdir {join(if_empty)} 2>/dev/null || true")
 
 
-def _staging(place: int, path: str, change: OwnFile | EditedFile) -> Iterator[str]:
-    """Write a temporary file. printf is part of the shell, so the content is in no process's arguments."""
+def _temp_file_script(index: int, path: str, change: OwnFile | EditedFile) -> Iterator[str]:
+    """Yield the shell lines that write a file's new content to a temporary file next to it.
+
+    They leave the target in `$path<index>` and the temporary file in `$new<index>`. printf is built into the shell, so
+    the content appears in no process's arguments.
+    """
     yield f"path={quote(path)}" if isinstance(change, OwnFile) else f"path=$(readlink -m {quote(path)})"
-    yield f'mkdir -p "${{path%/*}}"; new=$(mktemp "${{path%/*}}/.hsmctl.XXXXXX"); path{place}=$path; new{place}=$new'
+    yield f'mkdir -p "${{path%/*}}"; new=$(mktemp "${{path%/*}}/.hsmctl.XXXXXX"); path{index}=$path; new{index}=$new'
     if isinstance(change, OwnFile) and change.copy_of:
         yield f'cat {quote(change.copy_of)} > "$new"'
     else:

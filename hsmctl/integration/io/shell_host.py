@@ -1,4 +1,9 @@
-"""Asks a Linux host about its software and services, and runs their commands, through its shell."""
+"""Inspects the software and services of a Linux client host, and runs commands there, through its shell.
+
+The `integration` commands open a `ServiceHost` with `ServiceHosts.open`, to set up or check a server that uses keys on
+an HSM. The constants at the top are shell scripts. Most print lines of the form `name value`, which
+`ServiceHost._query` groups by name.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +34,7 @@ from hsmctl.integration.rules.web_servers import plain_name
 if TYPE_CHECKING:
     from hsmctl.host.io.context_clients import ContextClients
 
-_SOFTWARE = r"""set +e; exec 2>/dev/null
+_SOFTWARE_SCRIPT = r"""set +e; exec 2>/dev/null
 folder() { openssl version "$1" | cut -d'"' -f2; }
 [ -d /run/systemd/system ] && echo systemd yes
 echo "openssl $(openssl version | cut -d' ' -f2)"
@@ -48,7 +53,7 @@ for path in "$sdk"/lib/*.so "$sdk"/java/cloudhsm-*.jar "$(folder -e)/pkcs11.so" 
 done
 [ "$(getenforce)" = Enforcing ] && getsebool -a | sed -n 's/^\(\w*connect\w*\) --> off/selinux_off \1/p'
 true"""
-_SERVICE = r"""set +e; exec 2>/dev/null
+_SERVICE_SCRIPT = r"""set +e; exec 2>/dev/null
 if [ -d /run/systemd/system ]; then
   [ "$(systemctl show --value -p LoadState "$unit")" = loaded ] && echo known yes
   [ "$(systemctl is-enabled "$unit")" = enabled ] && echo enabled yes
@@ -69,12 +74,12 @@ done
   grep -oiE '\b(worker_processes|ServerLimit|MaxRequestWorkers|ThreadsPerChild|nbthread|maxThreads)(\s+|=")[0-9]+' |
   sed 's/^/limit /'
 true"""
-_SOCKETS = r"""cat /proc/net/tcp /proc/net/tcp6 2>/dev/null |
+_SOCKETS_SCRIPT = r"""cat /proc/net/tcp /proc/net/tcp6 2>/dev/null |
   sed -n 's/^ *[0-9]*: \([0-9A-F:]*\) [0-9A-F:]* 0A .*/socket \1/p'"""
-_CLOSED = """for path; do [ -r "$path" ] || echo "closed $path"; done
+_INACCESSIBLE_SCRIPT = """for path; do [ -r "$path" ] || echo "closed $path"; done
 [ -z "$0" ] || find "$0" ! \\( -readable -writable \\) -printf 'closed %p\\n' -prune 2>/dev/null || echo "closed $0"
 """
-_HANDSHAKES = """shake() {
+_HANDSHAKES_SCRIPT = """shake() {
   said=$(timeout 10 openssl s_client -connect "$to" -servername "$name" "$@" 2>&1) && echo "$said"
 }
 shake || {
@@ -83,19 +88,20 @@ shake || {
   exit 1
 } >&2
 for cipher; do shake -tls1_2 -cipher "$cipher" || true; done"""
-_KEY_FILES = """set +e; exec 2>/dev/null
+_KEY_FILES_SCRIPT = """set +e; exec 2>/dev/null
 find -L "$@" -type f -size -256k -exec grep -lE -e '-BEGIN (RSA |EC )?PRIVATE KEY-' {} + | while IFS= read -r path; do
   public=$(openssl pkey -in "$path" -passin pass: -check -pubout) || continue
   case $public in "Key is valid"*) echo "key $(echo "$public" | sed 1d | base64 -w0) $path" ;; esac
 done
 true"""
-"""A reference PEM file has the public key too, but fails the check of its private part."""
-_EVERY_ADDRESS = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "[::]": "[::1]"}  # noqa: S104 - nothing listens here
+"""Prints the public key and path of each private key file. A reference PEM file, which only points to a key on the HSM,
+has the public key too, but fails `openssl pkey -check`."""
+_LOOPBACK_FOR_WILDCARD = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "[::]": "[::1]"}  # noqa: S104 - nothing listens here
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceHost:
-    """One connected host."""
+    """A connected client host on which a service uses, or is to use, keys on an HSM."""
 
     shell: HostShell
     sdk: str
@@ -103,56 +109,57 @@ class ServiceHost:
 
     @property
     def files(self) -> ServiceFiles:
-        """Its files."""
+        """Access to the host's files."""
         return ServiceFiles(self.shell)
 
     def check_root(self) -> None:
         """Raise Denied unless commands run as root."""
-        if self._ask("id", 'echo "uid $(id -u)"')["uid"] != ["0"]:
+        if self._query("id", 'echo "uid $(id -u)"')["uid"] != ["0"]:
             hint = "run a lab as root; or " + allow_sudo(self.shell.host.name)
             if self.shell.sudo:
                 hint = "let sudo run this login's commands as root: see sudoers on the host"
             raise Denied(f"not root on {self.shell.host.name}", "service files are owned by root", hint)
 
     def sockets(self) -> Sequence[tuple[str, int]]:
-        """The addresses and TCP ports on which it accepts connections."""
-        return [_socket(each) for each in self._ask("listing open ports", _SOCKETS)["socket"]]
+        """Return the addresses and TCP ports on which the host is listening."""
+        return [_parse_socket(entry) for entry in self._query("listing open ports", _SOCKETS_SCRIPT)["socket"]]
 
     def software(self) -> HostSoftware:
-        """What is installed."""
-        said = self._ask("looking for software", _SOFTWARE, sdk=self.sdk)
+        """Detect systemd, OpenSSL, HAProxy, Java, the HSM libraries and the SELinux settings of the host."""
+        facts = self._query("looking for software", _SOFTWARE_SCRIPT, sdk=self.sdk)
         return HostSoftware(
-            systemd="systemd" in said,
+            systemd="systemd" in facts,
             sdk=self.sdk,
-            openssl="".join(said["openssl"]),
-            openssl_file="".join(said["openssl_file"]),
-            openssl_section="".join(said["openssl_section"][-1:]),
-            haproxy="".join(said["haproxy"]),
-            java_providers=len(set(said["provider"])),
-            java_compiler="".join(said["javac"]),
-            files=tuple(said["file"]),
-            selinux_off=tuple(said["selinux_off"]),
+            openssl="".join(facts["openssl"]),
+            openssl_file="".join(facts["openssl_file"]),
+            openssl_section="".join(facts["openssl_section"][-1:]),
+            haproxy="".join(facts["haproxy"]),
+            java_providers=len(set(facts["provider"])),
+            java_compiler="".join(facts["javac"]),
+            files=tuple(facts["file"]),
+            selinux_off=tuple(facts["selinux_off"]),
         )
 
     def service(self, integration: Integration) -> ServiceState:
-        """The service of an integration."""
+        """Read the state, processes and worker limits of the integration's service; empty if it has no service."""
         if not integration.unit:
             return ServiceState()
-        said = self._ask(
+        facts = self._query(
             "looking for the service",
-            _SERVICE,
+            _SERVICE_SCRIPT,
             unit=integration.unit,
             pid_file=layout_of(integration).pid_file,
             module="cloudhsm" if integration.library is HsmLibrary.CLOUDHSM_JCE else integration.module,
             home=integration.home if integration.product in SERVERS else "",
         )
-        running = re.findall(r"([012]) ([0-9]+)", "\n".join(said["process"]))
-        limits = re.findall(r"([a-z_]+)\W+([0-9]{1,9})", " ".join(said["limit"]).lower())
+        running = re.findall(r"([012]) ([0-9]+)", "\n".join(facts["process"]))
+        limits = re.findall(r"([a-z_]+)\W+([0-9]{1,9})", " ".join(facts["limit"]).lower())
         return ServiceState(
-            known="known" in said,
-            enabled="enabled" in said,
+            known="known" in facts,
+            enabled="enabled" in facts,
             processes=tuple(
-                ServiceProcess(int(threads), {"0": True, "1": False}.get(grep)) for grep, threads in running
+                ServiceProcess(int(threads), {"0": True, "1": False}.get(grep_status))
+                for grep_status, threads in running
             ),
             limits=dict(sorted((name, int(value)) for name, value in limits)),
         )
@@ -162,46 +169,61 @@ class ServiceHost:
         self.shell.run(
             command.says,
             'said=$(mktemp); exec 3>"$said" 4<"$said"; rm "$said"',
-            f"timeout -v -k 5 {COMMAND_SECONDS} {join(_as(command.user, *command.words))} >&3 2>&3 3>&- 4<&- ||",
+            f"timeout -v -k 5 {COMMAND_SECONDS} "
+            f"{join(_command_as_user(command.user, *command.words))} >&3 2>&3 3>&- 4<&- ||",
             "{ head -c 65536 <&4 >&2; exit 1; }",
         )
 
     def closed_to(self, user: str, files: Sequence[str], folder: str = "") -> Sequence[str]:
-        """The files that a user cannot read, and what the user cannot read and write in a folder."""
-        return self._ask(f"running as {user}", join(_as(user, "sh", "-c", _CLOSED, folder, *files)))["closed"]
+        """Return the files that the user cannot read, and the paths in `folder` that the user cannot read and write."""
+        return self._query(
+            f"running as {user}", join(_command_as_user(user, "sh", "-c", _INACCESSIBLE_SCRIPT, folder, *files))
+        )["closed"]
 
     def handshakes(self, integration: Integration) -> str:
-        """The certificates with which the server completes TLS handshakes, PEM; Conflict if a usual client fails."""
-        to = f"{_EVERY_ADDRESS.get(integration.address, integration.address)}:{integration.port}"
+        """Connect to the server with TLS from its own host, and return the output, with the certificates as PEM.
+
+        With several keys, TLS 1.2 handshakes for RSA and ECDSA follow, so that each key is used. Raises Conflict if the
+        first handshake, with default settings, fails.
+        """
+        endpoint = f"{_LOOPBACK_FOR_WILDCARD.get(integration.address, integration.address)}:{integration.port}"
         ciphers = "ECDHE+aRSA ECDHE+aECDSA" if integration.keys[1:] else ""
-        values = f"to={quote(to)}; name={quote(plain_name(integration))}; set -- {ciphers}"
-        return self.shell.run(f"the TLS handshake with {to}", values, _HANDSHAKES)
+        assignments = f"to={quote(endpoint)}; name={quote(plain_name(integration))}; set -- {ciphers}"
+        return self.shell.run(f"the TLS handshake with {endpoint}", assignments, _HANDSHAKES_SCRIPT)
 
     def key_files(self, folders: Sequence[str]) -> Mapping[str, str]:
-        """The public key, PEM, of each unencrypted private key file in the folders. No private key leaves the host."""
-        script = f"openssl version >/dev/null; set -- {join(folders)}\n{_KEY_FILES}"
-        found = (line.partition(" ") for line in self._ask("looking for key files", script)["key"])
-        return {path: base64.b64decode(public).decode() for public, _, path in found}
+        """Find the unencrypted private key files in the folders, and return their public keys as PEM, by path.
 
-    def _ask(self, what: str, script: str, **values: str) -> Mapping[str, list[str]]:
-        """The lines that a script prints, by their first word; `values` are its variables."""
-        said = defaultdict(list)
-        output = self.shell.run(what, *(f"{name}={quote(value)}" for name, value in values.items()), script)
+        No private key leaves the host.
+        """
+        script = f"openssl version >/dev/null; set -- {join(folders)}\n{_KEY_FILES_SCRIPT}"
+        entries = (line.partition(" ") for line in self._query("looking for key files", script)["key"])
+        return {path: base64.b64decode(encoded_key).decode() for encoded_key, _, path in entries}
+
+    def _query(self, what: str, script: str, **variables: str) -> Mapping[str, list[str]]:
+        """Run a script, and return the rest of each output line, grouped by the line's first word.
+
+        Args:
+            what: What the script does, for the error message.
+            variables: The shell variables that are set for the script.
+        """
+        facts = defaultdict(list)
+        output = self.shell.run(what, *(f"{name}={quote(value)}" for name, value in variables.items()), script)
         for word, _, rest in (line.partition(" ") for line in output.splitlines()):
-            said[word].append(rest)
-        return said
+            facts[word].append(rest)
+        return facts
 
 
 class ServiceHosts(Service):
-    """The client hosts of a context."""
+    """Opens connections to the client hosts of the context."""
 
     def names(self) -> tuple[str, ...]:
-        """Their names, in the order of the context."""
+        """Return the names of the client hosts, in the order of the context."""
         return self._clients.names()
 
     @contextmanager
     def open(self, name: str) -> Iterator[ServiceHost]:
-        """Connect to one; raises the errors of `ContextClients.connected`."""
+        """Connect to the named host; raises the errors of `ContextClients.connected`."""
         with self._clients.connected(name) as (host, _, entry):
             yield ServiceHost(HostShell(host, entry.sudo), str(PurePosixPath(entry.cli or CLI).parent.parent))
 
@@ -212,14 +234,14 @@ class ServiceHosts(Service):
         return ContextClients(self.connection.hosts, self.context.clients, self.clock)
 
 
-def _socket(text: str) -> tuple[str, int]:
-    """The kernel writes an address as little-endian words."""
+def _parse_socket(text: str) -> tuple[str, int]:
+    """Parse an address and port from /proc/net/tcp, where the address is hex in little-endian 32-bit words."""
     address, _, port = text.partition(":")
     packed = b"".join(bytes.fromhex(word)[::-1] for word in re.findall(".{8}", address))
     return address_of(str(ipaddress.ip_address(packed))), int(port, 16)
 
 
-def _as(user: str, *words: str) -> tuple[str, ...]:
+def _command_as_user(user: str, *words: str) -> tuple[str, ...]:
     if user == "root":
         return words
     return ("runuser", "-u", user, "--", *words)

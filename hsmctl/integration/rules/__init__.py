@@ -1,1 +1,1 @@
-"""The files that an integration needs, and the checks of it; standard library only."""
+"""Generates the files of an integration and judges what was read from its host, without any I/O."""

@@ -1,4 +1,9 @@
-"""Finds the virtual hosts and ports in the configuration of Apache httpd."""
+"""Parses the configuration of Apache httpd to find its virtual hosts and ports.
+
+`server_configuration.py` supplies a function that reads files from the host, and gets `Listener` objects back.
+`other_sites.py` then decides from them whether the TLS site that hsmctl adds conflicts with an existing one. Includes,
+variables, macros and conditional sections are followed as far as possible without running Apache.
+"""
 
 from __future__ import annotations
 
@@ -19,142 +24,184 @@ from hsmctl.integration.rules.listeners import (
     unreadable,
 )
 
-_BUILT_IN = ("core", "so", "http", "watchdog", "log_config", "logio", "version", "unixd", "systemd")
-_PROXY = "remoteipproxyprotocol"
-_CONTENT = ("documentroot", "proxypass")
+_BUILT_IN_MODULES = ("core", "so", "http", "watchdog", "log_config", "logio", "version", "unixd", "systemd")
+_PROXY_PROTOCOL_DIRECTIVE = "remoteipproxyprotocol"
+_CONTENT_DIRECTIVES = ("documentroot", "proxypass")
 
 
 @dataclass(slots=True)
 class ApacheConfiguration:
-    """Follows the files as Apache does: with their conditions, variables and macros."""
+    """Reads Apache's configuration files in Apache's order, and evaluates conditions, variables and macros."""
 
     root: str
+    """The ServerRoot, against which relative includes are resolved."""
     read: ReadFiles
     variables: dict[str, str]
-    _modules: set[str] = field(default_factory=lambda: set(_BUILT_IN))
+    _modules: set[str] = field(default_factory=lambda: set(_BUILT_IN_MODULES))
     _macros: dict[str, Directive] = field(default_factory=dict)
 
     def listeners(self, main: str) -> tuple[list[Listener], list[Listener]]:
-        """The virtual hosts, and the lines `Listen`, which are sites if the main server has content.
+        """Return two lists: the addresses of the virtual hosts, and the `Listen` directives.
 
-        Raises:
-            Conflict: the configuration cannot be followed.
+        A `Listen` directive counts as a site if the main server has content or TLS. Raises Conflict if the
+        configuration cannot be parsed or an included file is missing.
         """
-        top = list(self._active([Directive(main, 1, "include", [main])], {}, 0))
-        inherited = [each for each in top if each.name in ("servername", "sslengine", _PROXY)]
-        sites = [site for each in top if each.name == "<virtualhost" for site in _sites(each, inherited)]
-        serves = any(each.name in _CONTENT for each in top)
-        tls = _tls(top)
-        listens = (each for each in top if each.name == "listen" and each.values)
-        return sites, [replace(_listener(each, each.values[0]), site=serves or tls, tls=tls) for each in listens]
+        top_level = list(self._expand_directives([Directive(main, 1, "include", [main])], {}, 0))
+        inherited = [
+            directive
+            for directive in top_level
+            if directive.name in ("servername", "sslengine", _PROXY_PROTOCOL_DIRECTIVE)
+        ]
+        sites = [
+            site
+            for directive in top_level
+            if directive.name == "<virtualhost"
+            for site in _virtual_host_listeners(directive, inherited)
+        ]
+        has_content = any(directive.name in _CONTENT_DIRECTIVES for directive in top_level)
+        tls = _has_tls(top_level)
+        listens = (directive for directive in top_level if directive.name == "listen" and directive.values)
+        return sites, [
+            replace(_make_listener(directive, directive.values[0]), site=has_content or tls, tls=tls)
+            for directive in listens
+        ]
 
-    def _active(self, body: Sequence[Directive], given: Mapping[str, str], depth: int) -> Iterator[Directive]:
-        """The directives that count; `given` has the arguments of a macro."""
-        for written in body:
-            each = replace(written, values=[self._filled(value, given) for value in written.values])
+    def _expand_directives(
+        self, body: Sequence[Directive], macro_arguments: Mapping[str, str], depth: int
+    ) -> Iterator[Directive]:
+        """Yield the directives that take effect, with includes, macros, variables and conditions resolved.
+
+        Args:
+            macro_arguments: The values of the parameters of the macro that is being expanded; empty outside a macro.
+        """
+        for raw_directive in body:
+            directive = replace(
+                raw_directive,
+                values=[self._substitute_variables(value, macro_arguments) for value in raw_directive.values],
+            )
             if depth > 2 * MAX_DEPTH:
-                raise unreadable(each.file, "it includes itself")
-            if each.name == "<virtualhost":
-                yield replace(each, body=list(self._active(each.body, given, depth + 1)))
-            elif not each.values:
+                raise unreadable(directive.file, "it includes itself")
+            if directive.name == "<virtualhost":
+                yield replace(directive, body=list(self._expand_directives(directive.body, macro_arguments, depth + 1)))
+            elif not directive.values:
                 continue
-            elif each.name in ("include", "includeoptional"):
-                for file, text in self._files(each):
-                    yield from self._active(_parsed(file, text), {}, depth + 1)
-            elif each.name == "use":
-                yield from self._used(each, depth + 1)
-            elif each.name.startswith("<if") and each.name != "<if":
-                holds = self._holds(each)
-                inner = () if holds is False else self._active(each.body, given, depth + 1)
-                yield from (one if holds else replace(one, conditional=True) for one in inner)
+            elif directive.name in ("include", "includeoptional"):
+                for file, text in self._read_included_files(directive):
+                    yield from self._expand_directives(_parse_file(file, text), {}, depth + 1)
+            elif directive.name == "use":
+                yield from self._expand_macro(directive, depth + 1)
+            elif directive.name.startswith("<if") and directive.name != "<if":
+                condition = self._evaluate_condition(directive)
+                inner = (
+                    () if condition is False else self._expand_directives(directive.body, macro_arguments, depth + 1)
+                )
+                yield from (nested if condition else replace(nested, conditional=True) for nested in inner)
             else:
-                self._note(each)
-                yield each
+                self._remember_definition(directive)
+                yield directive
 
-    def _note(self, each: Directive) -> None:
-        first, *rest = each.values
-        if each.name == "loadmodule":
-            self._modules.add(_module(first))
-        elif each.name == "define":
+    def _remember_definition(self, directive: Directive) -> None:
+        """Remember the module, variable, ServerRoot or macro that a directive defines, if any."""
+        first, *rest = directive.values
+        if directive.name == "loadmodule":
+            self._modules.add(_short_module_name(first))
+        elif directive.name == "define":
             self.variables[first] = "".join(rest[:1])
-        elif each.name == "serverroot":
+        elif directive.name == "serverroot":
             self.root = first
-        elif each.name == "<macro":
-            self._macros[first.lower()] = each
+        elif directive.name == "<macro":
+            self._macros[first.lower()] = directive
 
-    def _holds(self, section: Directive) -> bool | None:
-        """None if only the running server knows: it can get definitions on its command line."""
+    def _evaluate_condition(self, section: Directive) -> bool | None:
+        """Return whether a section such as `<IfModule>` applies, or None if only the running server can know.
+
+        A name that no file defines gives None for `<IfDefine>`, because Apache's command line can define it.
+        """
         name = section.values[0].removeprefix("!")
         wanted = not section.values[0].startswith("!")
         if section.name == "<ifmodule":
-            return (_module(name) in self._modules) is wanted
+            return (_short_module_name(name) in self._modules) is wanted
         return wanted if section.name == "<ifdefine" and name in self.variables else None
 
-    def _used(self, use: Directive, depth: int) -> Iterator[Directive]:
+    def _expand_macro(self, use: Directive, depth: int) -> Iterator[Directive]:
+        """Expand a `Use` directive. The resulting directives get its file and line."""
         macro = self._macros.get(use.values[0].lower())
         if macro is None:
             raise unreadable(use.file, f"line {use.line} uses a macro that is not defined")
-        given = dict(zip(macro.values[1:], use.values[1:], strict=False))
-        return (replace(each, file=use.file, line=use.line) for each in self._active(macro.body, given, depth))
+        macro_arguments = dict(zip(macro.values[1:], use.values[1:], strict=False))
+        return (
+            replace(directive, file=use.file, line=use.line)
+            for directive in self._expand_directives(macro.body, macro_arguments, depth)
+        )
 
-    def _files(self, include: Directive) -> Iterator[tuple[str, str]]:
+    def _read_included_files(self, include: Directive) -> Iterator[tuple[str, str]]:
         pattern = posixpath.normpath(posixpath.join(self.root, include.values[0]))
         files = self.read(pattern)
         if "${" in pattern or not (files or include.name == "includeoptional"):
             raise unreadable(include.file, f"it includes {pattern}, which was not found")
         return iter(files.items())
 
-    def _filled(self, value: str, given: Mapping[str, str]) -> str:
-        for name in sorted(given, key=len, reverse=True):
-            value = value.replace(f"{name[:1]}{{{name[1:]}}}", given[name]).replace(name, given[name])
-        return re.sub(r"\$\{(\w+)\}", lambda found: self.variables.get(found[1], found[0]), value)
+    def _substitute_variables(self, value: str, macro_arguments: Mapping[str, str]) -> str:
+        """Replace macro parameters and `${NAME}` variables in a value; unknown variables stay as they are."""
+        for name in sorted(macro_arguments, key=len, reverse=True):
+            value = value.replace(f"{name[:1]}{{{name[1:]}}}", macro_arguments[name]).replace(
+                name, macro_arguments[name]
+            )
+        return re.sub(r"\$\{(\w+)\}", lambda match: self.variables.get(match[1], match[0]), value)
 
 
-def _sites(host: Directive, inherited: Sequence[Directive]) -> Iterator[Listener]:
-    body = [*inherited, *host.body]
-    named = [each.values[0] for each in body if each.name == "servername"][-1:]
-    names = [re.sub(r"^\w+://|:[0-9]+$", "", name) for name in named]
-    names += [name for each in body if each.name == "serveralias" for name in each.values]
-    said = [" ".join((each.name, *each.values)).lower() for each in body]
-    rejects = any(re.fullmatch(r"redirect (4[0-9][0-9]|gone) /", each) for each in said)
-    for where in (word for value in host.values for word in value.split()):
-        site = replace(_listener(host, where), proxied=_is_on(_PROXY, body))
-        yield replace(site, site=True, names=tuple(map(str.lower, names)), tls=_tls(body), rejects=rejects)
+def _virtual_host_listeners(virtual_host: Directive, inherited: Sequence[Directive]) -> Iterator[Listener]:
+    """Yield a listener for each address of a virtual host, which inherits directives from the main server."""
+    body = [*inherited, *virtual_host.body]
+    server_name = [directive.values[0] for directive in body if directive.name == "servername"][-1:]
+    names = [re.sub(r"^\w+://|:[0-9]+$", "", name) for name in server_name]
+    names += [name for directive in body if directive.name == "serveralias" for name in directive.values]
+    statements = [" ".join((directive.name, *directive.values)).lower() for directive in body]
+    rejects = any(re.fullmatch(r"redirect (4[0-9][0-9]|gone) /", statement) for statement in statements)
+    for address in (word for value in virtual_host.values for word in value.split()):
+        site = replace(_make_listener(virtual_host, address), proxied=_is_on(_PROXY_PROTOCOL_DIRECTIVE, body))
+        yield replace(site, site=True, names=tuple(map(str.lower, names)), tls=_has_tls(body), rejects=rejects)
 
 
-def _listener(each: Directive, where: str) -> Listener:
-    address, ports = endpoint(where, EVERY_PORT)
+def _make_listener(directive: Directive, address_text: str) -> Listener:
+    address, ports = endpoint(address_text, EVERY_PORT)
     address = ANY if address == ANY6 else address
-    return Listener(file=each.file, line=each.line, address=address, ports=ports, conditional=each.conditional)
+    return Listener(
+        file=directive.file, line=directive.line, address=address, ports=ports, conditional=directive.conditional
+    )
 
 
-def _tls(body: Sequence[Directive]) -> bool:
+def _has_tls(body: Sequence[Directive]) -> bool:
     return _is_on("sslengine", body)
 
 
 def _is_on(name: str, body: Sequence[Directive]) -> bool:
-    return [each.values[0].lower() for each in body if each.name == name][-1:] == ["on"]
+    """Return whether the last directive with this name is set to `on`."""
+    return [directive.values[0].lower() for directive in body if directive.name == name][-1:] == ["on"]
 
 
-def _module(name: str) -> str:
-    """The same for mod_ssl.c and ssl_module."""
+def _short_module_name(name: str) -> str:
+    """Return a module's short name, such as `ssl` for both mod_ssl.c and ssl_module."""
     return re.sub(r"^(mod|mpm)_|(_module|\.c)$", "", name)
 
 
-def _parsed(file: str, text: str) -> list[Directive]:
+def _parse_file(file: str, text: str) -> list[Directive]:
+    """Parse a file into a tree of directives; raise Conflict if its sections are not balanced."""
     sections: list[list[Directive]] = [[]]
-    number = 1
-    for written in re.split(r"(?<!\\)(?<!\\\r)\n", text):
-        line = re.sub(r"\\\r?\n", "", written).strip()
+    line_number = 1
+    for raw_line in re.split(r"(?<!\\)(?<!\\\r)\n", text):
+        line = re.sub(r"\\\r?\n", "", raw_line).strip()
         if line.startswith("</"):
             if not sections[1:]:
-                raise unreadable(file, f"line {number} closes a section that is not open")
+                raise unreadable(file, f"line {line_number} closes a section that is not open")
             sections.pop()
         elif line and not line.startswith("#"):
             words = re.findall(r""""[^"]*"|'[^']*'|\S+""", line.removesuffix(">") if line[0] == "<" else line)
-            sections[-1].append(Directive(file, number, words[0].lower(), [word.strip("\"'") for word in words[1:]]))
+            sections[-1].append(
+                Directive(file, line_number, words[0].lower(), [word.strip("\"'") for word in words[1:]])
+            )
             sections += [sections[-1][-1].body] if line[0] == "<" else []
-        number += written.count("\n") + 1
+        line_number += raw_line.count("\n") + 1
     if sections[1:]:
         raise unreadable(file, "it ends inside a section")
     return sections[0]

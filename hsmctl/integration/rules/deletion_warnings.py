@@ -1,4 +1,9 @@
-"""Warns in every plan that deletes or changes what a service needs: its key, its crypto user or its cluster."""
+"""Adds warnings to plans that delete or change a key, crypto user, cluster or backup that a service needs.
+
+The services are integrations: servers and programs that hsmctl has set up to use keys on an HSM. They are known from
+the journal, hsmctl's log of operations, so that no client host has to be contacted. The `integration` commands write
+the three kinds of journal record below with `journal_fields`, and `with_service_warnings` reads them.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +24,9 @@ from hsmctl.token.rules.key import text
 APPLIED = "integration-applied"
 REMOVED = "integration-removed"
 MASTER_KEY_SEEN = "master-key-seen"
-_ON_KEYS = (KeyAction.DELETE_KEY, KeyAction.CHANGE_KEY)
-_RISKY = (
-    *_ON_KEYS,
+_KEY_ACTIONS = (KeyAction.DELETE_KEY, KeyAction.CHANGE_KEY)
+_RISKY_ACTIONS = (
+    *_KEY_ACTIONS,
     AccessAction.DELETE_USER,
     AccessAction.CHANGE_PASSWORD,
     ClusterAction.DELETE_CLUSTER,
@@ -31,7 +36,7 @@ _Record = Mapping[str, Any]
 
 
 def journal_fields(integration: Integration) -> dict[str, object]:
-    """What the journal keeps of an integration, so that no host is asked before a deletion."""
+    """Return the fields that the journal stores about an integration; keys are pairs of label and id in hex."""
     return {
         "integration": str(integration),
         "product": integration.product,
@@ -42,34 +47,45 @@ def journal_fields(integration: Integration) -> dict[str, object]:
 
 
 def with_service_warnings(plan: Plan, read_summary: Callable[[], Summary]) -> Plan:
-    """The plan with a warning for each service that it can stop."""
-    steps = [step for step in plan.steps if step.action in _RISKY]
-    used = _in_use(read_summary().records_of(APPLIED, REMOVED, MASTER_KEY_SEEN)) if steps else []
-    found = (warning for step in steps for warning in _warnings(plan, step, used))
-    return replace(plan, warnings=(*plan.warnings, *dict.fromkeys(found)))
+    """Return the plan with a warning for each integration that it can break.
+
+    Args:
+        read_summary: Reads the journal's summary. It is called only if the plan has a risky step.
+    """
+    steps = [step for step in plan.steps if step.action in _RISKY_ACTIONS]
+    integrations = _integrations_in_use(read_summary().records_of(APPLIED, REMOVED, MASTER_KEY_SEEN)) if steps else []
+    warnings = (warning for step in steps for warning in _step_warnings(plan, step, integrations))
+    return replace(plan, warnings=(*plan.warnings, *dict.fromkeys(warnings)))
 
 
-def _in_use(records: Iterable[_Record]) -> list[_Record]:
-    """The integrations that the journal knows. A database counts after its removal too: its backups need the keys."""
-    last = {(str(each.get("integration")), str(each.get("cluster_id"))): each for each in records}
-    return [each for each in last.values() if each["kind"] != REMOVED or each.get("product") == Product.ORACLE]
+def _integrations_in_use(records: Iterable[_Record]) -> list[_Record]:
+    """Return the latest journal record of each integration that has not been removed.
+
+    An Oracle database counts even after its removal, because its backups still need the keys.
+    """
+    latest_records = {(str(record.get("integration")), str(record.get("cluster_id"))): record for record in records}
+    return [
+        record
+        for record in latest_records.values()
+        if record["kind"] != REMOVED or record.get("product") == Product.ORACLE
+    ]
 
 
-def _warnings(plan: Plan, step: Step, used: Iterable[_Record]) -> Iterator[str]:
-    if step.action in _ON_KEYS and (label := bytes.fromhex(step.inputs.get("label", ""))).startswith(MASTER_KEY):
+def _step_warnings(plan: Plan, step: Step, integrations: Iterable[_Record]) -> Iterator[str]:
+    if step.action in _KEY_ACTIONS and (label := bytes.fromhex(step.inputs.get("label", ""))).startswith(MASTER_KEY):
         yield f"{text(label)} is a master key of Oracle TDE: {DATA_LOSS}"
-    for record in used:
-        if needed := _needed(plan, step, record):
-            loses = record.get("product") == Product.ORACLE and step.action != AccessAction.CHANGE_PASSWORD
-            yield f"the integration {record.get('integration')} {needed}{f': {DATA_LOSS}' if loses else ''}"
+    for record in integrations:
+        if dependency := _describe_dependency(plan, step, record):
+            loses_data = record.get("product") == Product.ORACLE and step.action != AccessAction.CHANGE_PASSWORD
+            yield f"the integration {record.get('integration')} {dependency}{f': {DATA_LOSS}' if loses_data else ''}"
 
 
-def _needed(plan: Plan, step: Step, record: _Record) -> str:
-    """What an integration needs of the step's object; empty if nothing."""
+def _describe_dependency(plan: Plan, step: Step, record: _Record) -> str:
+    """Return a phrase on how the integration depends on what the step changes; empty if it does not."""
     inputs = step.inputs
-    if step.action in _ON_KEYS:
-        used = [inputs.get("label"), inputs.get("id")] in record.get("keys", ())
-        if used:
+    if step.action in _KEY_ACTIONS:
+        uses_key = [inputs.get("label"), inputs.get("id")] in record.get("keys", ())
+        if uses_key:
             return f"uses the key {text(bytes.fromhex(inputs['label']))}"
         return ""
     if step.action == BackupAction.DELETE_BACKUP:

@@ -1,4 +1,9 @@
-"""The files that an integration has on its host, and how they are told from files of others at the same paths."""
+"""Lists the files that an integration has on its host, and tells them from other people's files.
+
+An integration is a server or program that hsmctl sets up to use keys on an HSM. `parts_of` derives all its parts, whole
+files and marked blocks in existing files, from its settings. Plans write those parts, and `integration check` compares
+the host with them. A foreign file is one at such a path that hsmctl did not write; it is never replaced or deleted.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +29,10 @@ from hsmctl.integration.rules.web_servers import server_parts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 NO_FILE_REPLACED = ("only files written by hsmctl are replaced", "a file would be overwritten")
+"""The two texts of a plan's precondition: what must hold, and the problem if it does not."""
 HIDDEN = "•••"
-"""Stands for a secret in files that are only shown."""
-_JAVA = (Product.TOMCAT, Product.JAVA)
+"""The placeholder for a secret in files that are only displayed."""
+_JAVA_PRODUCTS = (Product.TOMCAT, Product.JAVA)
 
 
 def parts_of(
@@ -35,67 +41,91 @@ def parts_of(
     values: Mapping[str, str] | None = None,
     references: Mapping[str, str] | None = None,
 ) -> tuple[FilePart, ...]:
-    """The parts in the order of writing.
+    """Return the integration's files and blocks in the order in which they are written; none for None.
 
-    `values` has the token's variables, and `references` the reference PEM file of each key, by its kind.
+    Args:
+        values: The values of the token's environment variables. Missing ones become a placeholder.
+        references: The reference PEM file of each key, by key type, such as `rsa`.
     """
     if integration is None:
         return ()
     record = OwnFile(path=integration.path(RECORD), topic="record", content=record_of(integration), derived=False)
     if integration.product is Product.ORACLE:
         return record, *oracle.oracle_parts(integration)
-    of_token = {name: (values or {}).get(name, HIDDEN) for name in integration.token_variables}
-    variables = {**integration.variables, **of_token, **_variables(integration, pin)}
-    parts = [record, *_environment(integration, pin, variables), *_service(integration), *_certificates(integration)]
+    token_variables = {name: (values or {}).get(name, HIDDEN) for name in integration.token_variables}
+    variables = {**integration.variables, **token_variables, **_product_variables(integration, pin)}
+    parts = [
+        record,
+        *_environment_files(integration, pin, variables),
+        *_service_parts(integration),
+        *_certificate_files(integration),
+    ]
     if integration.product in OPENSSL_SERVERS:
         parts += [*openssl.openssl_parts(integration, references or {}), *server_parts(integration, [*variables])]
-    if integration.product in _JAVA:
+    if integration.product in _JAVA_PRODUCTS:
         parts += java.java_parts(integration)
     return tuple(parts)
 
 
 def paths_of(*integrations: Integration | None) -> list[str]:
-    """Every path that one of the integrations writes."""
-    return list(dict.fromkeys(part.path for each in integrations for part in parts_of(each)))
+    """Return every path that any of the integrations writes, each once."""
+    return list(dict.fromkeys(part.path for integration in integrations for part in parts_of(integration)))
 
 
 def own_folders(integration: Integration) -> list[str]:
-    """The folders that hsmctl may have created, innermost first. They are removed when they are empty."""
-    folders = [integration.path(), FOLDER, str(PurePosixPath(FOLDER).parent), LAB_TOKENS, _drop_ins(integration)]
+    """Return the folders that hsmctl may have created, innermost first. They are removed when they are empty."""
+    folders = [integration.path(), FOLDER, str(PurePosixPath(FOLDER).parent), LAB_TOKENS, _drop_in_folder(integration)]
     if integration.product is Product.ORACLE:
         return [*folders, *oracle.FOLDERS]
     return folders
 
 
 def foreign_files(
-    one: Integration, parts: Sequence[FilePart], installed: Integration | None, present: Mapping[str, HostFile]
+    integration: Integration,
+    parts: Sequence[FilePart],
+    installed: Integration | None,
+    host_files: Mapping[str, HostFile],
 ) -> list[str]:
-    """The paths of these parts at which the host has a file that hsmctl did not write, or a link to nothing."""
+    """Return the paths of the parts at which the host has a file that hsmctl did not write, or a broken link.
+
+    Args:
+        installed: The integration as the host records it now; None if the host has no record of it.
+    """
     recorded = set(paths_of(installed))
-    if installed is None and one.path("environment") in present.get(one.path("run"), HostFile()).content:
-        # Only the record was deleted, which is the fix for a damaged one.
-        recorded = {path for path in present if path.startswith(f"{one.path()}/")}
-    there = (part for part in parts if part.path in present)
-    return [part.path for part in there if not _may_change(part, present[part.path], recorded=part.path in recorded)]
+    if (
+        installed is None
+        and integration.path("environment") in host_files.get(integration.path("run"), HostFile()).content
+    ):
+        # Only the record was deleted, as hsmctl advises for a damaged one, so the folder is still hsmctl's.
+        recorded = {path for path in host_files if path.startswith(f"{integration.path()}/")}
+    existing_parts = (part for part in parts if part.path in host_files)
+    return [
+        part.path
+        for part in existing_parts
+        if not _may_change(part, host_files[part.path], recorded=part.path in recorded)
+    ]
 
 
-def own_parts(one: Integration | None, present: Mapping[str, HostFile]) -> list[FilePart]:
-    """The parts of an installed integration, except files that somebody has replaced with their own."""
-    foreign = foreign_files(one, parts_of(one), one, present) if one else []
-    return [part for part in parts_of(one) if part.path not in foreign]
+def own_parts(integration: Integration | None, host_files: Mapping[str, HostFile]) -> list[FilePart]:
+    """Return the parts of an installed integration, except files that somebody has replaced with their own."""
+    foreign_paths = foreign_files(integration, parts_of(integration), integration, host_files) if integration else []
+    return [part for part in parts_of(integration) if part.path not in foreign_paths]
 
 
-def foreign_finding(one: Integration, paths: Sequence[str]) -> Finding:
-    """Whether the integration can be written without replacing one of these files."""
-    if not paths:
+def foreign_finding(integration: Integration, foreign_paths: Sequence[str]) -> Finding:
+    """Return a bad finding that names the foreign files, or an ok one if there are none."""
+    if not foreign_paths:
         return ok("other files", "no file conflicts")
-    return bad("other files", f"hsmctl did not write {', '.join(paths)}", f"rename or move it on {one.host}")
+    return bad(
+        "other files", f"hsmctl did not write {', '.join(foreign_paths)}", f"rename or move it on {integration.host}"
+    )
 
 
-def _variables(integration: Integration, pin: str) -> Mapping[str, str]:
+def _product_variables(integration: Integration, pin: str) -> Mapping[str, str]:
+    """Return the environment variables with which the product finds the HSM library and logs in."""
     if integration.product in OPENSSL_SERVERS:
         return openssl.openssl_variables(integration, pin)
-    if integration.product in _JAVA:
+    if integration.product in _JAVA_PRODUCTS:
         return java.java_variables(integration, pin)
     return {
         "PKCS11_MODULE": integration.module,
@@ -105,50 +135,61 @@ def _variables(integration: Integration, pin: str) -> Mapping[str, str]:
     }
 
 
-def _environment(integration: Integration, pin: str, variables: Mapping[str, str]) -> Iterator[OwnFile]:
-    """The secrets, and the script `run`, which starts any command with the service's environment."""
+def _environment_files(integration: Integration, pin: str, variables: Mapping[str, str]) -> Iterator[OwnFile]:
+    """Yield the PIN file, the environment files, and the script `run`, which starts a command in that environment."""
     owner = "root" if integration.product in OPENSSL_SERVERS else integration.user
     content = lines(*(assignment(name, value) for name, value in variables.items()))
     yield OwnFile(path=integration.path("pin"), topic="PIN", content=pin, mode=0o400, owner=owner)
     yield OwnFile(path=integration.path("environment"), topic="environment", content=content, mode=0o400, owner=owner)
-    script = lines("#!/bin/sh", _sourcing(integration), 'exec "$@"')
+    script = lines("#!/bin/sh", _source_environment_command(integration), 'exec "$@"')
     yield OwnFile(path=integration.path("run"), topic="environment", content=script, mode=0o755)
     if integration.unit and owner != "root":
         # systemd also runs commands of a unit as root, so it must not read a file that the service's user can change.
-        yield OwnFile(path=_unit_environment(integration), topic="environment", content=content, mode=0o400)
+        yield OwnFile(path=_unit_environment_path(integration), topic="environment", content=content, mode=0o400)
 
 
-def _unit_environment(integration: Integration) -> str:
+def _unit_environment_path(integration: Integration) -> str:
+    """Return the path of the environment file that systemd reads, which always belongs to root."""
     as_root = integration.product in OPENSSL_SERVERS or integration.user == "root"
     return integration.path("environment" if as_root else "unit-environment")
 
 
-def _service(integration: Integration) -> Iterator[FilePart]:
-    """What gives the environment to the service. A drop-in outlasts updates of the package; an edited unit does not."""
+def _service_parts(integration: Integration) -> Iterator[FilePart]:
+    """Yield what passes the environment to the service: a systemd drop-in, or a block in its defaults file.
+
+    A drop-in survives package updates, which an edited unit would not.
+    """
     if integration.unit and integration.systemd:
         writable = integration.lab_folder and f"ReadWritePaths=-{integration.lab_folder}"
-        content = lines("[Service]", f"EnvironmentFile={_unit_environment(integration)}", writable)
-        path = f"{_drop_ins(integration)}/hsmctl-{integration.name}.conf"
+        content = lines("[Service]", f"EnvironmentFile={_unit_environment_path(integration)}", writable)
+        path = f"{_drop_in_folder(integration)}/hsmctl-{integration.name}.conf"
         yield OwnFile(path=path, topic="environment", content=content, mark=f"{integration.path()}/")
     elif defaults := layout_of(integration).defaults:
-        content = lines(f"if [ -r {integration.path('environment')} ]; then {_sourcing(integration)}; fi")
+        content = lines(
+            f"if [ -r {integration.path('environment')} ]; then {_source_environment_command(integration)}; fi"
+        )
         yield MarkedBlock(path=defaults, topic="environment", content=content)
 
 
-def _certificates(integration: Integration) -> Iterator[OwnFile]:
+def _certificate_files(integration: Integration) -> Iterator[OwnFile]:
     for key in integration.keys if integration.product is not Product.PKCS11 else ():
         yield OwnFile(path=integration.path(f"{key.kind}.crt"), topic="certificate", content=key.certificate)
 
 
-def _drop_ins(integration: Integration) -> str:
+def _drop_in_folder(integration: Integration) -> str:
     return f"/etc/systemd/system/{integration.unit}.service.d"
 
 
-def _sourcing(integration: Integration) -> str:
+def _source_environment_command(integration: Integration) -> str:
     return f"set -a; . {integration.path('environment')}; set +a"
 
 
 def _may_change(part: FilePart, file: HostFile, *, recorded: bool) -> bool:
+    """Return whether hsmctl may write this part over the existing file.
+
+    A broken link is never touched, and a block may go into any other file. A whole file must contain hsmctl's mark, or
+    if it has no mark or no content, be `recorded` as part of the installed integration.
+    """
     if file.dangling or not isinstance(part, OwnFile):
         return not file.dangling
     if part.mark and file.content.strip():

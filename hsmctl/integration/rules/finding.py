@@ -1,4 +1,9 @@
-"""The results of the check of an integration."""
+"""Builds and summarizes findings, the results of the single checks of an integration.
+
+An integration is a server or program on a client host that uses keys on an HSM. In a `Finding`, `what` is the name of
+the check, `says` the message for the operator, and `fix` the next step. `integration check` prints findings, and
+`required` turns them into the preconditions of a plan.
+"""
 
 from __future__ import annotations
 
@@ -24,63 +29,70 @@ class CheckedIntegration:
 
     @property
     def name(self) -> str:
-        """The integration's name; empty for a host."""
+        """The integration's name; empty if the result is about a host that could not be read."""
         return self.integration.name if self.integration else ""
 
     @property
     def worst_first(self) -> list[Finding]:
-        """The findings by their level."""
-        return [each for level in FindingLevel for each in self.findings if each.level is level]
+        """The findings sorted by level, worst first."""
+        return [finding for level in FindingLevel for finding in self.findings if finding.level is level]
 
 
 def ok(what: str, says: str) -> Finding:
-    """Something that was seen to be right."""
+    """Return the finding of a check that passed."""
     return Finding(what, FindingLevel.OK, says)
 
 
 def warn(what: str, says: str, fix: str) -> Finding:
-    """Something that works and needs attention."""
+    """Return a finding for something that works but needs attention."""
     return Finding(what, FindingLevel.WARN, says, fix)
 
 
 def bad(what: str, says: str, fix: str) -> Finding:
-    """Something that is unsafe, fails now, or fails at the next start."""
+    """Return a finding for something that is unsafe, fails now, or will fail at the next start."""
     return Finding(what, FindingLevel.BAD, says, fix)
 
 
 def unknown(what: str, says: str, fix: str = "") -> Finding:
-    """Something that could not be seen."""
+    """Return a finding for something that could not be checked."""
     return Finding(what, FindingLevel.UNKNOWN, says, fix)
 
 
 def unread(what: str, error: HsmctlError) -> Finding:
-    """Something that could not be seen because of an error."""
+    """Return an unknown finding with the message and hint of the error that prevented the check."""
     return unknown(what, str(error), error.hint)
 
 
 def worst(findings: Iterable[Finding]) -> FindingLevel:
-    """The worst level; unknown if nothing was checked."""
-    return FindingLevel.worst((each.level for each in findings), default=FindingLevel.UNKNOWN)
+    """Return the worst level of the findings; unknown if there are none."""
+    return FindingLevel.worst((finding.level for finding in findings), default=FindingLevel.UNKNOWN)
 
 
 def required(what: str, problem: str, findings: Iterable[Finding]) -> Precondition:
-    """A precondition of a plan, which holds if no finding is bad or unknown."""
-    found = list(findings)
-    level = worst(found)
-    decisive = [each for each in found if each.level is level]
+    """Turn findings into a precondition of a plan, which holds if none of them is bad or unknown.
+
+    The findings of the worst level supply the reason and the fix.
+
+    Args:
+        what: What must hold, as the plan lists it.
+        problem: What the operator is told if it does not hold.
+    """
+    all_findings = list(findings)
+    level = worst(all_findings)
+    decisive = [finding for finding in all_findings if finding.level is level]
     return Precondition(
         what=what,
         problem=problem,
         holds=level in (FindingLevel.OK, FindingLevel.WARN),
         unknown=level is FindingLevel.UNKNOWN,
-        why="; ".join(each.says for each in decisive),
-        fix=next((each.fix for each in decisive), ""),
+        why="; ".join(finding.says for finding in decisive),
+        fix=next((finding.fix for finding in decisive), ""),
     )
 
 
 def summary(findings: Iterable[Finding]) -> str:
-    """How many findings have each level."""
-    levels = [each.level for each in findings]
-    wrong, unseen, warnings, right = map(levels.count, FindingLevel)
-    told = (counted(wrong, "error"), counted(warnings, "warning"), f"{unseen} unknown", f"{right} passed")
-    return ", ".join(each for each in told if not each.startswith("0")) or "nothing checked"
+    """Return the number of findings of each level as text, such as "1 error, 12 passed"."""
+    levels = [finding.level for finding in findings]
+    errors, unknowns, warnings, passed = map(levels.count, FindingLevel)
+    phrases = (counted(errors, "error"), counted(warnings, "warning"), f"{unknowns} unknown", f"{passed} passed")
+    return ", ".join(phrase for phrase in phrases if not phrase.startswith("0")) or "nothing checked"

@@ -1,4 +1,8 @@
-"""What is read from a client host, and where the packages of Debian and Red Hat put each server."""
+"""Data classes for what is read from a client host, and the file layout of each supported server.
+
+The modules in `io/` fill in the files, software and service state; the `integration` commands plan and check from them.
+`LAYOUTS` says where the packages of Debian and Red Hat install NGINX, Apache, HAProxy and Tomcat.
+"""
 
 from __future__ import annotations
 
@@ -18,32 +22,35 @@ class HostFile:
     mode: int = 0o644
     owner: str = "root"
     dangling: bool = False
-    """Whether it is a link to nothing."""
+    """Whether the path is a broken symbolic link."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostSoftware:
-    """What is installed on a host."""
+    """The software on a host that decides which HSM library a service can use."""
 
     systemd: bool = True
     sdk: str = "/opt/cloudhsm"
+    """The installation folder of the CloudHSM Client SDK."""
     openssl: str = ""
-    """The version; empty if the command is missing."""
+    """The version of OpenSSL; empty if the command is missing."""
     openssl_file: str = ""
+    """The path of the system's openssl.cnf; empty if there is none."""
     openssl_section: str = ""
+    """The section that `openssl_conf` names in that file."""
     haproxy: str = ""
-    """The version."""
+    """The version of HAProxy; empty if the command is missing."""
     java_providers: int = 0
     """How many security providers Java has; 0 without Java 9 or later."""
     java_compiler: str = ""
-    """The version of Java's module jdk.compiler; it is only looked for beside AWS's JCE provider."""
+    """The version of Java's module jdk.compiler, which is looked up only if AWS's JCE provider is installed."""
     files: tuple[str, ...] = ()
-    """The libraries for HSMs."""
+    """The paths of the installed HSM libraries, OpenSSL engines and providers."""
     selinux_off: tuple[str, ...] = ()
-    """The SELinux booleans for connections of servers that are off, if SELinux is enforcing."""
+    """The SELinux booleans about network connections that are off; empty unless SELinux is enforcing."""
 
     def find(self, pattern: str) -> str:
-        """The last library whose path matches; empty if there is none."""
+        """Return the last library path that matches a glob pattern; empty if none does."""
         return next((path for path in reversed(self.files) if fnmatchcase(path, pattern)), "")
 
 
@@ -61,27 +68,28 @@ class ServiceState:
     """A service as its host reports it."""
 
     known: bool = False
-    """Whether it has a systemd unit or an init script."""
+    """Whether the service has a systemd unit or an init script."""
     enabled: bool = False
     """Whether systemd starts it at boot."""
     processes: tuple[ServiceProcess, ...] = ()
     """The main process and its children; none if it is stopped."""
     limits: Mapping[str, int] = field(default_factory=dict)
-    """The highest value of each setting for workers and threads, by its name in lower case."""
+    """The highest configured value of each setting for workers and threads, by its name in lower case."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerLayout:
-    """Where a package puts a server."""
+    """The paths and names with which a Linux package installs a server."""
 
     home: str
+    """The configuration folder."""
     main: str
     """The main configuration file, in `home`."""
     unit: str
     user: str
     """The user of its workers, unless the configuration names one."""
     test: tuple[str, ...] = ()
-    """The server's own test of its configuration."""
+    """The command with which the server tests its configuration; empty if it has none."""
     sites: str = ""
     """The folder in `home` whose files the main file includes."""
     defaults: str = ""
@@ -137,24 +145,27 @@ _NO_SERVER = ServerLayout(home="", main="", unit="", user="")
 
 
 def layout_of(integration: Integration) -> ServerLayout:
-    """The layout for the integration's folder, else the last one of its product; empty for what is no server."""
-    known = LAYOUTS.get(integration.product, (_NO_SERVER,))
-    return next((each for each in known if each.home == integration.home), known[-1])
+    """Return the layout with the integration's configuration folder, or else its product's last layout.
+
+    A product that is not a server gets a layout with empty values.
+    """
+    layouts = LAYOUTS.get(integration.product, (_NO_SERVER,))
+    return next((layout for layout in layouts if layout.home == integration.home), layouts[-1])
 
 
 def main_file(integration: Integration) -> str:
-    """The path of a server's main configuration file."""
+    """Return the path of the server's main configuration file."""
     return f"{integration.home}/{layout_of(integration).main}"
 
 
 def configured_user(configuration: str) -> str:
-    """The user of the workers in the files of NGINX, Apache or HAProxy; empty if they name none."""
-    found = re.search(r"^\s*(?:[Uu]ser\s+|export APACHE_RUN_USER=)(\w[\w.-]*)", configuration, re.MULTILINE)
-    if found:
-        return found[1]
+    """Return the user that the configuration of NGINX, Apache or HAProxy sets for workers; empty if none."""
+    match = re.search(r"^\s*(?:[Uu]ser\s+|export APACHE_RUN_USER=)(\w[\w.-]*)", configuration, re.MULTILINE)
+    if match:
+        return match[1]
     return ""
 
 
 def version_of(text: str) -> tuple[int, ...]:
-    """The numbers of a version, for comparison."""
+    """Return the first three numbers in a version string, as a tuple that can be compared."""
     return tuple(map(int, re.findall(r"[0-9]{1,9}", text)[:3]))

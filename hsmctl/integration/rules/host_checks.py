@@ -1,4 +1,9 @@
-"""Checks of what was read from the host: files, rights, processes and limits."""
+"""Judges what was read from an integration's host: files, permissions, processes and limits.
+
+An integration is a server or program that hsmctl has set up to use keys on an HSM. Its `parts` are the files and blocks
+of lines that hsmctl would write for it, and `host_files` is what the host has, by path. Each function returns findings
+with a message and a fix, which `integration check` prints; plans use some as preconditions.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +19,9 @@ from hsmctl.integration.rules.integration import SERVERS, Integration, Product
 from hsmctl.integration.rules.web_servers import CHROOT
 
 CONNECTIONS = 900
-"""Of one cluster; each process is one (user guide, limits)."""
+"""The most connections that a cluster accepts; each process uses one (CloudHSM user guide, page limits)."""
 SESSIONS = 1024
-"""Of one process; each thread can use one."""
+"""The most sessions that one process can have; each thread can use one."""
 _EFFECTS = {
     "environment": "the service starts without the library's environment variables",
     "OpenSSL": "OpenSSL does not load the HSM library",
@@ -24,8 +29,8 @@ _EFFECTS = {
     "env": "NGINX removes this variable from its workers",
     "ssl_engine": "NGINX cannot load keys through the engine",
 }
-"""What a missing part causes, by its topic or by the first word of the line."""
-_BOOLEANS = {
+"""The consequence of a missing file or line, by the file's topic or by the first word of the line."""
+_SELINUX_BOOLEANS = {
     Product.NGINX: "httpd_can_network_connect",
     Product.APACHE: "httpd_can_network_connect",
     Product.HAPROXY: "haproxy_connect_any",
@@ -33,110 +38,149 @@ _BOOLEANS = {
 
 
 def file_findings(
-    integration: Integration, parts: Sequence[FilePart], present: Mapping[str, HostFile]
+    integration: Integration, parts: Sequence[FilePart], host_files: Mapping[str, HostFile]
 ) -> list[Finding]:
-    """Whether every file has the lines that hsmctl wrote."""
+    """Check that every file still has the lines that hsmctl wrote, and that HAProxy's chroot is disabled."""
     fix = integration.command("apply")
-    found = [bad(part.topic, says, fix) for part in parts if (says := _difference(part, present.get(part.path)))]
-    main = present.get(main_file(integration), HostFile()).content
-    if integration.product is Product.HAPROXY and re.search(f"^{CHROOT}", main, re.MULTILINE):
-        found.append(bad("chroot", "HAProxy's workers run in a chroot that lacks the library's files", fix))
-    return found or [ok("files", f"{counted(len(parts), 'file')} with the lines that hsmctl wrote")]
+    problems = [
+        bad(part.topic, message, fix)
+        for part in parts
+        if (message := _describe_difference(part, host_files.get(part.path)))
+    ]
+    main_text = host_files.get(main_file(integration), HostFile()).content
+    if integration.product is Product.HAPROXY and re.search(f"^{CHROOT}", main_text, re.MULTILINE):
+        problems.append(bad("chroot", "HAProxy's workers run in a chroot that lacks the library's files", fix))
+    return problems or [ok("files", f"{counted(len(parts), 'file')} with the lines that hsmctl wrote")]
 
 
-def _difference(part: FilePart, file: HostFile | None) -> str:
-    """What is wrong with a file, and what that causes. The lines of secret files are never quoted."""
+def _describe_difference(part: FilePart, file: HostFile | None) -> str:
+    """Return what is wrong with a file and what that causes; empty if nothing is.
+
+    The lines of secret files are never quoted.
+    """
     if file is None:
-        return _with_effect(f"{part.path} is missing", part.topic)
+        return _append_effect(f"{part.path} is missing", part.topic)
     if isinstance(part, OwnFile) and not part.derived:
         return ""
     if isinstance(part, OwnFile) and (part.secret or part.topic == "certificate"):
         if file.content == part.content:
             return ""
         return f"{part.path} differs from what hsmctl would write"
-    there = {line.strip() for line in file.content.splitlines()}
-    line = next((line for line in map(str.strip, part.content.splitlines()) if line not in there), "")
-    return line and _with_effect(f"{part.path} lacks '{line}'", line.split()[0], part.topic)
+    existing_lines = {line.strip() for line in file.content.splitlines()}
+    line = next((line for line in map(str.strip, part.content.splitlines()) if line not in existing_lines), "")
+    return line and _append_effect(f"{part.path} lacks '{line}'", line.split()[0], part.topic)
 
 
-def _with_effect(says: str, *names: str) -> str:
-    return next((f"{says}, so {_EFFECTS[name]}" for name in names if name in _EFFECTS), says)
+def _append_effect(message: str, *effect_keys: str) -> str:
+    return next(
+        (f"{message}, so {_EFFECTS[effect_key]}" for effect_key in effect_keys if effect_key in _EFFECTS), message
+    )
 
 
 def rights_findings(
-    integration: Integration, parts: Sequence[FilePart], present: Mapping[str, HostFile]
+    integration: Integration, parts: Sequence[FilePart], host_files: Mapping[str, HostFile]
 ) -> list[Finding]:
-    """Whether no other user can read a secret or change a file. An ACL shows in the bits of the group."""
-    own = [part for part in parts if isinstance(part, OwnFile)]
-    own.append(OwnFile(path=integration.path(), topic="rights", mode=0o755))
-    own.append(OwnFile(path=integration.lab_folder, topic="rights", mode=0o700, owner=integration.user))
-    found = [each for part in own if part.path in present for each in _too_open(integration, part, present[part.path])]
-    return found or [ok("rights", "no other user can read the secrets or change the files")]
+    """Check that no other user can read a secret file or change any of the integration's files.
+
+    An ACL that grants access is noticed too, because it shows in the group bits of the mode.
+    """
+    own_files = [part for part in parts if isinstance(part, OwnFile)]
+    own_files.append(OwnFile(path=integration.path(), topic="rights", mode=0o755))
+    own_files.append(OwnFile(path=integration.lab_folder, topic="rights", mode=0o700, owner=integration.user))
+    problems = [
+        finding
+        for part in own_files
+        if part.path in host_files
+        for finding in _permission_problems(integration, part, host_files[part.path])
+    ]
+    return problems or [ok("rights", "no other user can read the secrets or change the files")]
 
 
-def _too_open(integration: Integration, part: OwnFile, file: HostFile) -> Iterator[Finding]:
-    foreign = file.owner not in (part.owner, "root")
-    if foreign or file.mode & (0o077 if part.secret else 0o022):
-        says = f"other users can {'read' if part.secret else 'change'} {part.path} ({file.owner}, {file.mode:04o})"
+def _permission_problems(integration: Integration, part: OwnFile, file: HostFile) -> Iterator[Finding]:
+    wrong_owner = file.owner not in (part.owner, "root")
+    if wrong_owner or file.mode & (0o077 if part.secret else 0o022):
+        message = f"other users can {'read' if part.secret else 'change'} {part.path} ({file.owner}, {file.mode:04o})"
         path = shell_word(part.path)
         fix = f"on {integration.host}: chown {shell_word(part.owner)} {path}; chmod {part.mode:o} {path}"
-        yield bad("rights", says, fix + ("; then change the crypto user's password" if part.secret else ""))
+        yield bad("rights", message, fix + ("; then change the crypto user's password" if part.secret else ""))
 
 
-def access_finding(integration: Integration, closed: Sequence[str]) -> Finding:
-    """Whether the service's user can open what it needs; `closed` are the paths that it cannot."""
-    if not closed:
+def access_finding(integration: Integration, inaccessible: Sequence[str]) -> Finding:
+    """Report whether the service's user can open the files that it needs.
+
+    Args:
+        inaccessible: The paths that the user could not open on the host.
+    """
+    if not inaccessible:
         return ok("access", f"{integration.user} can open the library and its files")
-    ours = closed[0].startswith((integration.path(), integration.lab_folder or integration.path()))
-    fix = integration.command("apply") if ours else f"check the permissions on {integration.host}: namei -l {closed[0]}"
-    more = f" and {counted(len(closed) - 1, 'other file')}" if closed[1:] else ""
-    return bad("access", f"the service's user {integration.user} cannot open {closed[0]}{more}", fix)
+    written_by_hsmctl = inaccessible[0].startswith((integration.path(), integration.lab_folder or integration.path()))
+    fix = (
+        integration.command("apply")
+        if written_by_hsmctl
+        else f"check the permissions on {integration.host}: namei -l {inaccessible[0]}"
+    )
+    more = f" and {counted(len(inaccessible) - 1, 'other file')}" if inaccessible[1:] else ""
+    return bad("access", f"the service's user {integration.user} cannot open {inaccessible[0]}{more}", fix)
 
 
 def service_finding(integration: Integration, state: ServiceState) -> Finding:
-    """Whether the service runs and has loaded the library."""
+    """Check that the service is running and has loaded the HSM library."""
     unit = integration.unit
     fix = integration.command("apply")
-    loaded = {each.has_module for each in state.processes}
+    loaded = {process.has_module for process in state.processes}
     if not loaded:
         return bad("service", f"{unit} is not running", fix)
     if True in loaded:
         return ok("service", f"{unit} is running and has loaded {integration.module}")
     if None in loaded:
         return unknown("service", f"{unit} is running; the host does not show which libraries it has loaded")
-    says = f"{unit} has not loaded {integration.module}; it needs a restart, because a reload keeps the old environment"
-    return (bad if integration.product in SERVERS else warn)("service", says, fix)
+    message = (
+        f"{unit} has not loaded {integration.module}; it needs a restart, because a reload keeps the old environment"
+    )
+    return (bad if integration.product in SERVERS else warn)("service", message, fix)
 
 
 def connections_of(state: ServiceState) -> int:
-    """How many processes the service has, or its configuration allows."""
+    """Return how many connections to the cluster the service can open, at one for each process.
+
+    That is the number of running processes, or the number that the configuration allows if it is higher.
+    """
     limits = state.limits
-    per_process = limits.get("threadsperchild", 25 if any(each.threads > 1 for each in state.processes) else 1)
-    apache = limits.get("serverlimit", limits.get("maxrequestworkers", 0) // max(1, per_process))
-    return max(len(state.processes), 1 + max(limits.get("worker_processes", 0), apache))
+    threads_per_process = limits.get(
+        "threadsperchild", 25 if any(process.threads > 1 for process in state.processes) else 1
+    )
+    apache_processes = limits.get("serverlimit", limits.get("maxrequestworkers", 0) // max(1, threads_per_process))
+    return max(len(state.processes), 1 + max(limits.get("worker_processes", 0), apache_processes))
 
 
-def limit_findings(state: ServiceState, others: int = 0) -> Iterator[Finding]:
-    """Whether the limits of a cluster hold; `others` is the number of processes of its other integrations."""
-    own = connections_of(state)
+def limit_findings(state: ServiceState, other_connections: int = 0) -> Iterator[Finding]:
+    """Check the service against the cluster's limit on connections and a process's limit on sessions.
+
+    Args:
+        other_connections: The connections of the cluster's other integrations.
+    """
+    connections = connections_of(state)
     fix = "configure fewer worker processes"
-    beside = f", and {others:,} of other integrations" if others else ""
-    says = f"{counted(own, 'connection')} of running or configured processes{beside}; the limit is {CONNECTIONS}"
-    if own + others > CONNECTIONS:
-        yield bad("workers", says, fix)
-    elif 2 * own + others > CONNECTIONS:
-        yield warn("workers", f"{says}, and during a reload old and new workers are connected", fix)
+    others_note = f", and {other_connections:,} of other integrations" if other_connections else ""
+    message = (
+        f"{counted(connections, 'connection')} of running or configured processes{others_note}; "
+        f"the limit is {CONNECTIONS}"
+    )
+    if connections + other_connections > CONNECTIONS:
+        yield bad("workers", message, fix)
+    elif 2 * connections + other_connections > CONNECTIONS:
+        yield warn("workers", f"{message}, and during a reload old and new workers are connected", fix)
     else:
-        yield ok("workers", says)
-    configured = (state.limits.get(name, 1) for name in ("threadsperchild", "nbthread", "maxthreads"))
-    threads = max(*configured, *(each.threads for each in state.processes))
-    says = f"{counted(threads, 'thread')} running or configured in one process, which can have {SESSIONS:,} sessions"
-    yield bad("sessions", says, "configure fewer threads") if threads > SESSIONS else ok("sessions", says)
+        yield ok("workers", message)
+    configured_threads = (state.limits.get(name, 1) for name in ("threadsperchild", "nbthread", "maxthreads"))
+    threads = max(*configured_threads, *(process.threads for process in state.processes))
+    message = f"{counted(threads, 'thread')} running or configured in one process, which can have {SESSIONS:,} sessions"
+    yield bad("sessions", message, "configure fewer threads") if threads > SESSIONS else ok("sessions", message)
 
 
 def selinux_findings(integration: Integration, software: HostSoftware) -> Iterator[Finding]:
-    """A finding if SELinux does not let the server connect to the HSMs."""
-    boolean = _BOOLEANS.get(integration.product)
+    """Yield a warning if SELinux may prevent the server from connecting to the HSMs."""
+    boolean = _SELINUX_BOOLEANS.get(integration.product)
     if integration.on_cloudhsm and boolean in software.selinux_off:
         says = f"SELinux is enforcing and {boolean} is off, so port 2223 is blocked unless a custom policy allows it"
         yield warn("SELinux", says, f"on {integration.host}: setsebool -P {boolean} on")

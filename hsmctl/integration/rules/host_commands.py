@@ -1,4 +1,9 @@
-"""The commands that run on a host to test a configuration and to restart a service."""
+"""Builds the commands that test a server's configuration and restart its service on a client host.
+
+`integration apply`, `remove` and `check` run them there with `ServiceHost.run`. An `Integration` holds the settings of
+the server or program that uses the HSM keys. `integration.path("run")` is a script that hsmctl writes, which starts a
+command with the service's environment.
+"""
 
 from __future__ import annotations
 
@@ -14,39 +19,44 @@ from hsmctl.integration.rules.openssl import key_source
 
 @dataclass(frozen=True, slots=True)
 class HostCommand:
-    """A command without a secret in its words."""
+    """A command to run on a client host. Its arguments never contain a secret."""
 
     says: str
+    """The short name of the command in plans and error messages, such as `nginx -t`."""
     words: tuple[str, ...]
+    """The program and its arguments."""
     user: str = "root"
 
 
 def configuration_tests(integration: Integration) -> Iterator[HostCommand]:
-    """The tests, with the environment of the service. They log in and load each key; none uses a key."""
+    """Yield the commands that test the configuration in the service's environment.
+
+    They log in and load each key, but do not sign with it.
+    """
     if test := layout_of(integration).test:
         yield HostCommand(" ".join(test[:2]), (integration.path("run"), *test))
     for key in integration.keys:
         if integration.product is Product.APACHE:
-            yield _load_key(integration, key)
+            yield _load_key_command(integration, key)
         elif integration.product in (Product.TOMCAT, Product.JAVA):
             words = (integration.path("keytool"), "-list", "-alias", key.label)
             yield HostCommand("keytool -list", words, integration.user)
 
 
 def bare_tests(integration: Integration) -> Iterator[HostCommand]:
-    """The server's test after the integration was removed."""
+    """Yield the server's own configuration test, without the environment of the removed integration."""
     if test := layout_of(integration).test:
         yield HostCommand(" ".join(test[:2]), test)
 
 
 def key_store_commands(integration: Integration) -> Iterator[HostCommand]:
-    """Fill the key store file of AWS's JCE provider."""
+    """Yield the commands that fill the key store file of AWS's JCE provider; none for other libraries."""
     for key in integration.keys if integration.library is HsmLibrary.CLOUDHSM_JCE else ():
         yield HostCommand("java Register.java", register_key(integration, key), integration.user)
 
 
 def service_commands(integration: Integration, verb: str) -> Iterator[HostCommand]:
-    """Restart, reload or stop the service."""
+    """Yield the commands that apply `verb` (restart, reload or stop) to the service."""
     if integration.systemd:
         yield HostCommand("systemctl daemon-reload", ("systemctl", "daemon-reload"))
         # After failed starts systemd refuses another one for a while. The reset fails for a unit that is not loaded.
@@ -55,8 +65,8 @@ def service_commands(integration: Integration, verb: str) -> Iterator[HostComman
     yield HostCommand(shlex.join(words), words)
 
 
-def _load_key(integration: Integration, key: ServiceKey) -> HostCommand:
-    """Apache's own test does not load keys."""
+def _load_key_command(integration: Integration, key: ServiceKey) -> HostCommand:
+    """Return an OpenSSL command that loads the key, because Apache's configuration test does not load keys."""
     engine = ("-engine", ENGINES[integration.library]) if integration.library in ENGINES else ()
     form = ("-inform", "engine") if integration.library is HsmLibrary.PKCS11_ENGINE else ()
     words = ("openssl", "pkey", *engine, *form, "-in", key_source(integration, key), "-noout")

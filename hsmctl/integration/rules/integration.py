@@ -1,6 +1,8 @@
-"""An integration: one server or program on a client host, and the keys of an HSM that it uses.
+"""Defines an integration: one server or program on a client host, and the HSM keys that it uses.
 
-Its record is stored on that host, so every operator sees the same. All its files are derived from the record.
+Its settings, the record, are stored as JSON on that host, so that every operator sees the same state. All its other
+files are derived from the record. The lab is hsmctl's emulator of CloudHSM; a service that uses a lab cluster gets its
+own SoftHSM copy of the keys.
 """
 
 from __future__ import annotations
@@ -20,14 +22,14 @@ from hsmctl.token.rules.key import Identity, ObjectClass
 FOLDER = "/etc/hsmctl/integrations"
 RECORD = "integration.json"
 LAB_TOKENS = "/var/lib/hsmctl"
-"""Where the lab puts its copies of keys: the users of services cannot enter the lab's own folder."""
+"""The folder for the copies of the lab's keys, because service users cannot enter the lab's own folder."""
 NAME = re.compile(r"(?!.*--)[a-z0-9][a-z0-9_-]{0,31}")
-"""Names stand in XML comments, which do not allow two dashes in a row."""
+"""The valid names of integrations. They appear in XML comments, which do not allow two dashes in a row."""
 _FORMAT = 1
 
 
 class Product(StrEnum):
-    """What uses the keys."""
+    """The kind of server or program that uses the keys."""
 
     NGINX = "nginx"
     APACHE = "apache"
@@ -39,14 +41,14 @@ class Product(StrEnum):
 
 
 OPENSSL_SERVERS = (Product.NGINX, Product.APACHE, Product.HAPROXY)
-"""They start as root, read their keys, and then run workers as another user."""
+"""The servers that use OpenSSL. They start as root, load their keys, and then run workers as another user."""
 SERVERS = (*OPENSSL_SERVERS, Product.TOMCAT)
 CERTIFIED = (*SERVERS, Product.JAVA)
 """The products whose keys need a certificate."""
 
 
 class HsmLibrary(StrEnum):
-    """What connects a product to the HSM."""
+    """The provider, engine or module that connects a product to the HSM."""
 
     CLOUDHSM_PROVIDER = "cloudhsm-provider"
     CLOUDHSM_ENGINE = "cloudhsm-engine"
@@ -58,7 +60,7 @@ class HsmLibrary(StrEnum):
 
 
 BY_REFERENCE = (HsmLibrary.CLOUDHSM_PROVIDER, HsmLibrary.CLOUDHSM_ENGINE)
-"""The libraries that find a key by a reference PEM file of cloudhsm-cli."""
+"""The libraries that find a key through a reference PEM file, which cloudhsm-cli generates."""
 ENGINES = {HsmLibrary.CLOUDHSM_ENGINE: "cloudhsm", HsmLibrary.PKCS11_ENGINE: "pkcs11"}
 """OpenSSL's id of each engine."""
 
@@ -71,16 +73,16 @@ class ServiceKey:
     key_id: str
     """CKA_ID in hex."""
     algorithm: str
-    """Such as RSA-2048 or EC P-256."""
+    """The type and size of the key, such as RSA-2048 or EC P-256."""
     object_class: str = ObjectClass.PRIVATE
     certificate: str = ""
-    """Its certificate, followed by those of its issuers, PEM."""
+    """The key's certificate, followed by those of its issuers, as PEM."""
     root: str = ""
-    """The root that was given with them, PEM; it is not sent to clients."""
+    """The root certificate, as PEM, if one was supplied. It is not sent to clients."""
 
     @property
     def identity(self) -> Identity:
-        """Its identity on a token."""
+        """The class, id and label that identify the key on a token."""
         return Identity(ObjectClass(self.object_class), bytes.fromhex(self.key_id), self.label.encode())
 
     @property
@@ -91,7 +93,7 @@ class ServiceKey:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Integration:
-    """The record of an integration. It holds no secret."""
+    """The settings of an integration, as its record stores them. They include no secret."""
 
     name: str
     host: str
@@ -105,18 +107,20 @@ class Integration:
     listen: str = ""
     """PORT or ADDRESS:PORT."""
     shares_port: bool = False
-    """Whether Apache has a line `Listen` for the port that is not hsmctl's."""
+    """Whether Apache already has a `Listen` directive for the port, so that hsmctl writes none."""
     opens_port: bool = False
-    """Whether Apache has mod_ssl loaded and yet no line `Listen` for port 443."""
+    """Whether no `Listen` directive of Apache opens the port. hsmctl then writes its own for port 443 even if mod_ssl
+    is loaded, which normally brings one along."""
     server_names: tuple[str, ...] = ()
     upstream: str = ""
+    """The HOST:PORT to which the site forwards requests; empty if it only answers with status 204."""
     user: str = ""
     """The account on the host that the service runs as."""
     unit: str = ""
     """The name of the service; empty for a program that people start."""
     systemd: bool = True
     started: bool = False
-    """Whether the service was stopped before the integration was made."""
+    """Whether hsmctl started the service, which was stopped before the integration was created."""
     home: str = ""
     """The product's configuration folder, or ORACLE_HOME."""
     module: str = ""
@@ -128,9 +132,9 @@ class Integration:
     token_variables: tuple[str, ...] = ()
     """The names of the token's environment variables."""
     openssl_file: str = ""
-    """The system's OpenSSL configuration."""
+    """The path of the system's OpenSSL configuration."""
     openssl_section: str = ""
-    """The first section of that file."""
+    """The section that `openssl_conf` names in that file."""
     java_providers: int = 0
     """How many security providers the host's Java has."""
 
@@ -138,49 +142,55 @@ class Integration:
         return f"{self.name} on {self.host}"
 
     def path(self, file: str = "") -> str:
-        """The integration's folder on the host, or a file in it."""
+        """Return the path of a file in the integration's folder on the host, or without `file` that of the folder."""
         return f"{FOLDER}/{self.name}/{file}".rstrip("/")
 
     def command(self, verb: str) -> Command:
-        """A command of hsmctl for this integration."""
+        """Return the command `hsmctl integration VERB` for this integration, to suggest as a fix."""
         return Command(f"integration {verb}", self.name, cluster=None, options={"--host": self.host})
 
     @property
     def on_cloudhsm(self) -> bool:
-        """Whether the keys are in a cluster of AWS."""
+        """Whether the keys are in a real CloudHSM cluster, rather than in the lab or on another token."""
         return bool(self.cluster_id and self.token)
 
     @property
     def lab_folder(self) -> str:
-        """The folder of its copy of the lab's keys; empty if it has none."""
+        """The folder with the service's copy of the lab's keys; empty if it has no such copy."""
         if self.token or self.product is Product.ORACLE:
             return ""
         return f"{LAB_TOKENS}/{self.name}"
 
     @property
     def address(self) -> str:
-        """The address that it listens on; empty for all."""
+        """The address that the server listens on; empty for all addresses."""
         return self.listen.rpartition(":")[0]
 
     @property
     def port(self) -> str:
-        """The port that it listens on."""
+        """The port that the server listens on."""
         return self.listen.rpartition(":")[2]
 
 
 def record_of(integration: Integration) -> str:
-    """The record as JSON, without the values of a token's variables."""
+    """Return the record as JSON text. The values of a token's variables are left out, as they can be secret."""
     variables = {} if integration.token else integration.variables
     return json.dumps({"format": _FORMAT, **asdict(integration), "variables": variables}, indent=1) + "\n"
 
 
 def parse_record(text: str, where: str = "the plan") -> Integration:
-    """Read a record; members of later versions are ignored."""
+    """Parse the JSON of a record, ignoring fields that later versions add.
+
+    Raises Conflict if the record is damaged or has a newer format.
+
+    Args:
+        where: Where the text comes from, for the error message.
+    """
     try:
         raw = json_document(text)
         if raw["format"] != _FORMAT:
             raise Conflict(f"cannot read {where}", "it was written by a newer hsmctl", "update hsmctl")
-        return _integration(raw)
+        return _integration_from_json(raw)
     except (KeyError, TypeError, ValueError) as error:
         hint = (
             "restore the file; or delete it and run "
@@ -192,8 +202,8 @@ def parse_record(text: str, where: str = "the plan") -> Integration:
         ) from error
 
 
-def _integration(raw: Mapping[str, Any]) -> Integration:
-    keys = tuple(ServiceKey(**_members(ServiceKey, each)) for each in raw["keys"])
+def _integration_from_json(raw: Mapping[str, Any]) -> Integration:
+    keys = tuple(ServiceKey(**_dataclass_values(ServiceKey, raw_key)) for raw_key in raw["keys"])
     if not NAME.fullmatch(raw["name"]) or not all(key.identity.label for key in keys):
         raise ValueError("its name or the label of a key is invalid")
     converted = {
@@ -204,13 +214,13 @@ def _integration(raw: Mapping[str, Any]) -> Integration:
         "variables": {name: str(value) for name, value in dict(raw["variables"]).items()},
         "token_variables": tuple(map(str, raw.get("token_variables", raw["variables"] if raw.get("token") else ()))),
     }
-    return Integration(**_members(Integration, raw) | converted)
+    return Integration(**_dataclass_values(Integration, raw) | converted)
 
 
-def _members(kind: type[Integration | ServiceKey], raw: Mapping[str, Any]) -> dict[str, Any]:
-    """The members that are fields of a class; raises ValueError if a text or a number is something else."""
-    known = [each for each in fields(kind) if each.name in raw]
-    for each in known:
-        if each.type in ("str", "int") and type(raw[each.name]).__name__ != each.type:
-            raise ValueError(f"the field '{each.name}' has an invalid value")
-    return {each.name: raw[each.name] for each in known}
+def _dataclass_values(dataclass_type: type[Integration | ServiceKey], raw: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the JSON members that are fields of the dataclass; raise ValueError for a mistyped str or int field."""
+    present_fields = [member for member in fields(dataclass_type) if member.name in raw]
+    for member in present_fields:
+        if member.type in ("str", "int") and type(raw[member.name]).__name__ != member.type:
+            raise ValueError(f"the field '{member.name}' has an invalid value")
+    return {member.name: raw[member.name] for member in present_fields}

@@ -1,4 +1,9 @@
-"""Java programs and Tomcat, with AWS's JCE provider or with SunPKCS11 (user guide, third-offload-linux-jsse)."""
+"""Generates the files and variables with which Java programs and Tomcat use keys on an HSM.
+
+They connect through AWS's JCE provider or through SunPKCS11, as `Integration.library` says. `files.py` adds the result
+to the files that `integration apply` writes on the host: an `OwnFile` is a whole file, and a `MarkedBlock` is inserted
+into an existing one. The set-up follows the CloudHSM user guide, page third-offload-linux-jsse.
+"""
 
 from __future__ import annotations
 
@@ -10,10 +15,10 @@ from hsmctl.integration.rules.host import main_file
 from hsmctl.integration.rules.integration import HsmLibrary, Integration, Product, ServiceKey
 
 _JCE_PROVIDER = "com.amazonaws.cloudhsm.jce.provider.CloudHsmProvider"
-_FROM_ENVIRONMENT = (
+_TOMCAT_ENVIRONMENT_OPTION = (
     "-Dorg.apache.tomcat.util.digester.PROPERTY_SOURCE=org.apache.tomcat.util.digester.EnvironmentPropertySource"
 )
-"""Lets server.xml name a variable instead of the PIN."""
+"""The JVM option that lets server.xml refer to an environment variable instead of containing the PIN."""
 _TOPIC = "configuration"
 _REGISTER_SOURCE = """
 import java.io.*;
@@ -44,12 +49,13 @@ _REGISTER_SCRIPT = (
     'tool=$(readlink -f "$(command -v keytool)") && "$0/run" "${tool%keytool}java" "$2" '
     '"$new/Register.java" "$1" "$0/rsa.crt" "$new/keystore" && cat "$new/keystore" > "$0/keystore"'
 )
+"""Runs Register.java. $0 is the integration's folder, $1 the key's label, $2 a JVM option and $3 the source."""
 
 
 def java_variables(integration: Integration, pin: str) -> Mapping[str, str]:
-    """The variables of a Java program; every JVM reads JAVA_TOOL_OPTIONS."""
+    """Return the environment variables of the Java program. Every JVM reads JAVA_TOOL_OPTIONS."""
     options = [f"-Djava.security.properties={integration.path('java.security')}"]
-    options += [_FROM_ENVIRONMENT] if integration.product is Product.TOMCAT else []
+    options += [_TOMCAT_ENVIRONMENT_OPTION] if integration.product is Product.TOMCAT else []
     if integration.library is HsmLibrary.SUNPKCS11:
         return {"JAVA_TOOL_OPTIONS": " ".join(options), "KEYSTORE_PASSWORD": pin}
     return {
@@ -57,31 +63,42 @@ def java_variables(integration: Integration, pin: str) -> Mapping[str, str]:
         "KEYSTORE_PASSWORD": "changeit",  # the key store file of the JCE provider holds only certificates
         "HSM_USER": integration.crypto_user,
         "HSM_PASSWORD": pin.removeprefix(f"{integration.crypto_user}:"),
-        "CLASSPATH": _jars(integration),
+        "CLASSPATH": _jce_classpath(integration),
     }
 
 
 def java_parts(integration: Integration) -> Iterator[FilePart]:
-    """The provider, scripts for keytool and jarsigner, and Tomcat's connector."""
-    yield from _provider(integration)
+    """Yield the provider's configuration, wrapper scripts for keytool and jarsigner, and Tomcat's connector."""
+    yield from _provider_files(integration)
     for tool in ("keytool", "jarsigner"):
         script = lines("#!/bin/sh", f'exec {integration.path("run")} {tool} {_store_options(integration)} "$@"')
         yield OwnFile(path=integration.path(tool), topic=_TOPIC, content=script, mode=0o755)
     if integration.product is Product.TOMCAT:
-        yield from _tomcat(integration)
+        yield from _tomcat_blocks(integration)
 
 
 def register_key(integration: Integration, key: ServiceKey) -> tuple[str, ...]:
-    """The command that writes the key store file of AWS's JCE provider; the key is not exported.
+    """Return the command that writes the key store file of AWS's JCE provider. The key is not exported.
 
     keytool cannot attach a certificate to a key that it has not generated. That takes `KeyStore.setKeyEntry` with the
     label as alias (user guide, alternative-keystore_5 and import_working_cert_using_keytool_5).
     """
-    return ("sh", "-c", _REGISTER_SCRIPT, integration.path(), key.label, _native_path(integration), _REGISTER_SOURCE)
+    return (
+        "sh",
+        "-c",
+        _REGISTER_SCRIPT,
+        integration.path(),
+        key.label,
+        _library_path_option(integration),
+        _REGISTER_SOURCE,
+    )
 
 
-def _provider(integration: Integration) -> Iterator[OwnFile]:
-    """It is registered last: further up it would take over work that belongs in software."""
+def _provider_files(integration: Integration) -> Iterator[OwnFile]:
+    """Yield the files that configure and register the security provider.
+
+    It is registered last, because with a higher priority it would take over work that belongs in software.
+    """
     if integration.library is HsmLibrary.SUNPKCS11:
         slot = "slotListIndex = 0" if integration.token_slot is None else f"slot = {integration.token_slot}"
         content = lines("name = hsmctl", f'library = "{integration.module}"', slot)
@@ -95,42 +112,44 @@ def _provider(integration: Integration) -> Iterator[OwnFile]:
 
 
 def _store_options(integration: Integration) -> str:
+    """Return the options with which keytool and jarsigner open the HSM's key store."""
     if integration.library is HsmLibrary.SUNPKCS11:
         store = "-keystore NONE -storetype PKCS11 -providerName SunPKCS11-hsmctl"
     else:
         store = f'-keystore "${{KEYSTORE:-{integration.path("keystore")}}}" -storetype CLOUDHSM'
-        store += f" -J-classpath '-J{_jars(integration)}' -J{_native_path(integration)}"
+        store += f" -J-classpath '-J{_jce_classpath(integration)}' -J{_library_path_option(integration)}"
     return f"{store} -storepass:env KEYSTORE_PASSWORD"
 
 
-def _native_path(integration: Integration) -> str:
+def _library_path_option(integration: Integration) -> str:
     return f"-Djava.library.path={PurePosixPath(integration.module).parent.parent}/lib"
 
 
-def _jars(integration: Integration) -> str:
+def _jce_classpath(integration: Integration) -> str:
     return f"{PurePosixPath(integration.module).parent}/*"
 
 
-def _tomcat(integration: Integration) -> Iterator[MarkedBlock]:
+def _tomcat_blocks(integration: Integration) -> Iterator[MarkedBlock]:
+    """Yield the TLS connector for server.xml and, with AWS's JCE provider, the class path for setenv.sh."""
     if integration.library is HsmLibrary.CLOUDHSM_JCE:
         # catalina.sh empties CLASSPATH and then reads setenv.sh.
         home = PurePosixPath(integration.home)
         base = home.parent if home.name == "conf" else f"/usr/share/{home.name}"
-        content = lines(f'CLASSPATH="${{CLASSPATH:+$CLASSPATH:}}{_jars(integration)}"')
+        content = lines(f'CLASSPATH="${{CLASSPATH:+$CLASSPATH:}}{_jce_classpath(integration)}"')
         yield MarkedBlock(path=f"{base}/bin/setenv.sh", topic="environment", content=content)
     address = f' address="{integration.address.strip("[]")}"' if integration.address else ""
     content = lines(
         f'<Connector port="{integration.port}"{address} scheme="https" secure="true" SSLEnabled="true"',
         '    sslImplementationName="org.apache.tomcat.util.net.jsse.JSSEImplementation">',
         '  <SSLHostConfig protocols="TLSv1.2+TLSv1.3">',
-        *(line for key in integration.keys for line in _certificate(integration, key)),
+        *(line for key in integration.keys for line in _certificate_element(integration, key)),
         "  </SSLHostConfig>",
         "</Connector>",
     )
     yield MarkedBlock(path=main_file(integration), topic=_TOPIC, content=content, before=r"^(?=[ \t]*</Service>)")
 
 
-def _certificate(integration: Integration, key: ServiceKey) -> Iterator[str]:
+def _certificate_element(integration: Integration, key: ServiceKey) -> Iterator[str]:
     yield f'    <Certificate type="{key.kind.upper()}" certificateKeyAlias="{key.label}"'
     if integration.library is HsmLibrary.SUNPKCS11:
         yield '        certificateKeystoreType="PKCS11" certificateKeystoreProvider="SunPKCS11-hsmctl"'

@@ -1,4 +1,9 @@
-"""Checks of the cluster, the keys, and the certificates that are installed and served."""
+"""Judges the cluster, keys and certificates of an integration, a service that uses keys on an HSM.
+
+The callers read the data; each function here returns a finding with a level, a message and a fix. `integration check`
+prints the findings, and `integration apply` makes preconditions of some. A `Reading` is the key list of one replica, or
+the error of reading it. A replica is a PKCS#11 token or a single emulated HSM.
+"""
 
 from __future__ import annotations
 
@@ -19,24 +24,29 @@ from hsmctl.token.rules.key import Identity, Key
 from hsmctl.token.rules.pkcs11_uri import uri_to_type
 from hsmctl.token.rules.replica import Reading
 
-_RENEW = timedelta(days=30)
+_EXPIRY_WARNING_PERIOD = timedelta(days=30)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceCertificate:
-    """What the checks need from a certificate."""
+    """The fields of an X.509 certificate that the checks need."""
 
     pem: str
     subject: str
     public_key: str
-    """PEM."""
+    """The public key, as PEM."""
     names: tuple[str, ...]
+    """The subject alternative names."""
     not_before: datetime
     not_after: datetime
 
 
 def cluster_finding(cluster: Cluster, size: IntendedSize) -> Finding:
-    """Judge whether services can rely on the cluster."""
+    """Check that the cluster is active and would survive the failure of an Availability Zone.
+
+    Args:
+        size: The size that the context intends for the cluster. A single zone passes if the cluster has that size.
+    """
     if cluster.state is not ClusterState.ACTIVE:
         return warn("cluster", f"{cluster.cluster_id} is {cluster.state}", Command("status", cluster=SAME_CLUSTER))
     zones = len(cluster.active_zones)
@@ -48,24 +58,42 @@ def cluster_finding(cluster: Cluster, size: IntendedSize) -> Finding:
 
 def listed_keys(readings: Sequence[Reading]) -> dict[Identity, Key]:
     """Return the keys that any replica lists."""
-    return {key.identity: key for each in readings if isinstance(each.outcome, Ok) for key in each.outcome.value.keys}
+    return {
+        key.identity: key
+        for reading in readings
+        if isinstance(reading.outcome, Ok)
+        for key in reading.outcome.value.keys
+    }
 
 
 def presence_finding(identity: Identity, readings: Sequence[Reading]) -> Finding:
     """Check whether every replica lists the key with the same fingerprint."""
-    read = {each.replica.name: listed_keys([each]).get(identity) for each in readings if isinstance(each.outcome, Ok)}
-    if missing := sorted(name for name, key in read.items() if key is None):
+    key_by_replica = {
+        reading.replica.name: listed_keys([reading]).get(identity)
+        for reading in readings
+        if isinstance(reading.outcome, Ok)
+    }
+    if missing := sorted(name for name, key in key_by_replica.items() if key is None):
         return bad("key", f"{identity} is missing on {', '.join(missing)}", Command("sync check", cluster=SAME_CLUSTER))
-    if len({key.material for key in read.values() if key and key.material}) > 1:
+    if len({key.material for key in key_by_replica.values() if key and key.material}) > 1:
         return bad("key", f"{identity} has different values on the HSMs", Command("sync check", cluster=SAME_CLUSTER))
     for reading in readings:
         if isinstance(reading.outcome, Failed):
             return unread("key", reading.outcome.error)
-    return ok("key", f"{identity} is on {', '.join(read) if len(read) == 1 else f'all {len(read)} HSMs'}")
+    return ok(
+        "key",
+        f"{identity} is on "
+        f"{', '.join(key_by_replica) if len(key_by_replica) == 1 else f'all {len(key_by_replica)} HSMs'}",
+    )
 
 
 def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connected: int, members: int) -> Finding:
-    """Check whether cloudhsm-cli reports the key on every HSM; PKCS#11 shows a cluster as one token."""
+    """Check whether cloudhsm-cli reports the key on every HSM; PKCS#11 shows a cluster as one token.
+
+    Args:
+        connected: The number of HSMs that cloudhsm-cli is connected to.
+        members: The number of HSMs in the cluster.
+    """
     coverage = {key.coverage for key in reported}
     hsms = f"{connected} of {max(connected, members)} HSMs"
     if "inconsistent" in coverage:
@@ -84,7 +112,7 @@ def coverage_finding(identity: Identity, reported: Sequence[ReportedKey], connec
 def signing_finding(key: Key) -> Finding:
     """Check whether a private key can sign, and has only ever been in the HSM."""
     name = key.identity
-    what = "key attributes"
+    check_name = "key attributes"
     fix = (
         "create another key with "
         + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("LABEL")})
@@ -92,55 +120,68 @@ def signing_finding(key: Key) -> Finding:
     )
     if "sign" not in key.attributes | key.unknown:
         return bad(
-            what,
+            check_name,
             f"{name} has no permission to sign",
             Command("key set", uri_to_type(name), "sign=true", cluster=SAME_CLUSTER),
         )
     if "extractable" in key.attributes:
-        return warn(what, f"{name} can be exported with the PIN stored on the host", fix)
+        return warn(check_name, f"{name} can be exported with the PIN stored on the host", fix)
     if not {"local", "never_extractable"} <= key.attributes:
-        return warn(what, f"{name} may have existed outside the HSM", fix)
-    return ok(what, f"{name} was generated on the HSM and has never been extractable")
+        return warn(check_name, f"{name} may have existed outside the HSM", fix)
+    return ok(check_name, f"{name} was generated on the HSM and has never been extractable")
 
 
 def certificate_finding(
     integration: Integration, key: ServiceKey, certificate: ServiceCertificate, public_key: str, now: datetime
 ) -> Finding:
     """Check whether a certificate belongs to the key on the HSM, is valid now, and has the names of the site."""
-    what = "certificate"
+    check_name = "certificate"
     fix = integration.command("apply") + " with --ca-key KEY, or with --csr-out and then --cert"
-    its = f"the certificate of {key.label}"
-    until = f"{certificate.not_after:%Y-%m-%d}"
+    certificate_name = f"the certificate of {key.label}"
+    expiry_date = f"{certificate.not_after:%Y-%m-%d}"
     if certificate.public_key != public_key:
-        return bad(what, f"{its} ({certificate.subject}) does not match the key on the HSM", fix)
+        return bad(check_name, f"{certificate_name} ({certificate.subject}) does not match the key on the HSM", fix)
     if not certificate.not_before <= now <= certificate.not_after:
-        return bad(what, f"{its} is valid only from {certificate.not_before:%Y-%m-%d} to {until}", fix)
-    if lacking := [name for name in integration.server_names if not _covers(certificate, name)]:
-        return bad(what, f"{its} is not valid for {', '.join(lacking)}", fix)
-    if certificate.not_after - now < min(_RENEW, (certificate.not_after - certificate.not_before) / 3):
-        return warn(what, f"{its} expires on {until}", fix)
-    return ok(what, f"{its} matches the key on the HSM and is valid until {until}")
+        return bad(
+            check_name, f"{certificate_name} is valid only from {certificate.not_before:%Y-%m-%d} to {expiry_date}", fix
+        )
+    if uncovered_names := [name for name in integration.server_names if not _is_valid_for_name(certificate, name)]:
+        return bad(check_name, f"{certificate_name} is not valid for {', '.join(uncovered_names)}", fix)
+    if certificate.not_after - now < min(_EXPIRY_WARNING_PERIOD, (certificate.not_after - certificate.not_before) / 3):
+        return warn(check_name, f"{certificate_name} expires on {expiry_date}", fix)
+    return ok(check_name, f"{certificate_name} matches the key on the HSM and is valid until {expiry_date}")
 
 
-def _covers(certificate: ServiceCertificate, name: str) -> bool:
-    return bool({name.lower(), f"*.{name.lower().partition('.')[2]}"} & {each.lower() for each in certificate.names})
+def _is_valid_for_name(certificate: ServiceCertificate, name: str) -> bool:
+    return bool(
+        {name.lower(), f"*.{name.lower().partition('.')[2]}"}
+        & {alternative_name.lower() for alternative_name in certificate.names}
+    )
 
 
 def handshake_finding(integration: Integration, key: ServiceKey, served: Sequence[ServiceCertificate]) -> Finding:
-    """Check that the server completed a handshake with the key's certificate, for which it must sign with the key."""
-    if any(key.certificate.startswith(each.pem) for each in served):
+    """Check that the server presented the key's certificate in a completed handshake, and so signed with the key."""
+    if any(key.certificate.startswith(certificate.pem) for certificate in served):
         return ok("handshake", f"port {integration.port} serves the certificate of {key.label} and signs with the key")
-    others = ", ".join(dict.fromkeys(f"{each.subject} until {each.not_after:%Y-%m-%d}" for each in served))
-    says = f"port {integration.port} does not serve the certificate of {key.label}, but {others}"
+    served_text = ", ".join(
+        dict.fromkeys(f"{certificate.subject} until {certificate.not_after:%Y-%m-%d}" for certificate in served)
+    )
+    says = f"port {integration.port} does not serve the certificate of {key.label}, but {served_text}"
     return bad("handshake", says, integration.command("apply") + "; no other site may have the same port and name")
 
 
 def key_file_findings(
     public_keys: Mapping[str, str], files: Mapping[str, str], folders: Sequence[str]
 ) -> Iterator[Finding]:
-    """Check whether a private key is also a file. Both mappings hold public keys: by label, and by file path."""
+    """Check that no private key of the HSM also exists as a file on the host.
+
+    Args:
+        public_keys: The public key of each HSM key, by label.
+        files: The public key of each private key file that was found, by path.
+        folders: The folders that were searched.
+    """
     for label, public_key in public_keys.items():
-        if copies := [path for path, found in files.items() if found == public_key]:
+        if copies := [path for path, file_public_key in files.items() if file_public_key == public_key]:
             fix = "apply a new key with --key, revoke the certificate, and delete the file"
             yield bad("key file", f"the private key {label} is also in {', '.join(copies)}", fix)
         else:

@@ -1,4 +1,9 @@
-"""Chooses the library that connects a product to the HSM (user guide, openssl-library, openssl-provider-library)."""
+"""Chooses the library (provider, engine or PKCS#11 module) that connects a server or program to the HSM.
+
+`NEEDS` lists which products each library supports and what it requires. While planning `integration apply`,
+`choose_library` compares that with the software on the host. The requirements follow the CloudHSM user guide, pages
+openssl-library and openssl-provider-library.
+"""
 
 from __future__ import annotations
 
@@ -9,28 +14,28 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.integration.rules.host import HostSoftware, version_of
 from hsmctl.integration.rules.integration import OPENSSL_SERVERS, HsmLibrary, Integration, Product
 
-_RSA = ("RSA-2048", "RSA-3072", "RSA-4096")
-_JAVA = (Product.TOMCAT, Product.JAVA)
+_RSA_ALGORITHMS = ("RSA-2048", "RSA-3072", "RSA-4096")
+_JAVA_PRODUCTS = (Product.TOMCAT, Product.JAVA)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LibraryNeeds:
-    """What a library serves, and what it needs on the host."""
+    """The products and keys that a library supports, and the software that it needs on the host."""
 
     products: tuple[Product, ...]
     package: str = ""
     file: str = ""
-    """A pattern for its path."""
+    """A glob pattern for the path of the library's file; empty if no file is required."""
     component: str = "pkcs11"
     """The component of Client SDK 5 whose configuration it uses."""
     openssl: str = ""
-    """The oldest version."""
+    """The oldest supported version of OpenSSL; empty if OpenSSL is not needed."""
     algorithms: tuple[str, ...] = ("RSA", "EC P-256", "EC P-384", "EC P-521")
-    """How the names of the supported algorithms begin."""
+    """The prefixes of the names of the supported key algorithms."""
 
     @property
     def from_aws(self) -> bool:
-        """Whether it talks to CloudHSM itself, without a PKCS#11 module."""
+        """Whether it is a library of AWS that talks to CloudHSM directly, without a PKCS#11 module."""
         return self.component != "pkcs11"
 
 
@@ -48,10 +53,14 @@ NEEDS: Mapping[HsmLibrary, LibraryNeeds] = {
         file="*/libcloudhsm_openssl_engine.so",
         component="dyn",
         openssl="1.1.1",
-        algorithms=(*_RSA, "EC P-256", "EC P-384"),
+        algorithms=(*_RSA_ALGORITHMS, "EC P-256", "EC P-384"),
     ),
     HsmLibrary.CLOUDHSM_JCE: LibraryNeeds(
-        products=_JAVA, package="cloudhsm-jce", file="*/java/cloudhsm-*.jar", component="jce", algorithms=("RSA",)
+        products=_JAVA_PRODUCTS,
+        package="cloudhsm-jce",
+        file="*/java/cloudhsm-*.jar",
+        component="jce",
+        algorithms=("RSA",),
     ),
     HsmLibrary.PKCS11_PROVIDER: LibraryNeeds(
         products=OPENSSL_SERVERS, package="pkcs11-provider", file="*/ossl-modules/pkcs11.so", openssl="3.0.7"
@@ -62,23 +71,35 @@ NEEDS: Mapping[HsmLibrary, LibraryNeeds] = {
         file="*/engines-*/pkcs11.so",
         openssl="1.1.1",
     ),
-    HsmLibrary.SUNPKCS11: LibraryNeeds(products=_JAVA),
+    HsmLibrary.SUNPKCS11: LibraryNeeds(products=_JAVA_PRODUCTS),
     HsmLibrary.PKCS11: LibraryNeeds(products=(Product.PKCS11, Product.ORACLE), algorithms=("",)),
 }
-"""In the order of preference."""
+"""The requirements of each library, in the order of preference."""
 
 
 def choose_library(
     integration: Integration, wanted: HsmLibrary | None, software: HostSoftware, hsm_type: str
 ) -> HsmLibrary:
-    """The wanted library, or the first that the host allows: one of AWS for CloudHSM, else one for PKCS#11."""
+    """Return the requested library, or else the first one that works with the host's software.
+
+    AWS's own libraries are used for CloudHSM, and those for PKCS#11 otherwise. Raises UsageError if the requested
+    library does not suit the product or token, and Conflict if no library has its requirements met.
+
+    Args:
+        wanted: The library from `--library` or from the existing settings; None to choose one.
+    """
     product = integration.product
-    fitting = [each for each, needs in NEEDS.items() if product in needs.products]
-    fitting = [each for each in fitting if NEEDS[each].from_aws == integration.on_cloudhsm] or fitting
-    if wanted and wanted not in fitting:
+    candidates = [candidate for candidate, needs in NEEDS.items() if product in needs.products]
+    candidates = [
+        candidate for candidate in candidates if NEEDS[candidate].from_aws == integration.on_cloudhsm
+    ] or candidates
+    if wanted and wanted not in candidates:
         why = f"it does not connect {product} to {integration.token or 'the lab'}"
-        raise UsageError(f"--library {wanted}", why, f"choose {' or '.join(fitting)}")
-    obstacles = {each: _obstacle(each, product, software, hsm_type) for each in ([wanted] if wanted else fitting)}
+        raise UsageError(f"--library {wanted}", why, f"choose {' or '.join(candidates)}")
+    obstacles = {
+        candidate: _missing_requirement(candidate, product, software, hsm_type)
+        for candidate in ([wanted] if wanted else candidates)
+    }
     for library, obstacle in obstacles.items():
         if not obstacle:
             return library
@@ -87,15 +108,15 @@ def choose_library(
 
 
 def check_algorithm(library: HsmLibrary, label: str, algorithm: str) -> None:
-    """Raise Conflict unless the library is set up with such keys."""
+    """Raise Conflict unless hsmctl supports keys of this algorithm with the library."""
     supported = NEEDS[library].algorithms
     if not algorithm.startswith(supported):
         why = f"it is {algorithm}; with {library} hsmctl supports {', '.join(supported)}"
         raise Conflict(f"cannot use the key {label}", why, "--generate rsa")
 
 
-def _obstacle(library: HsmLibrary, product: Product, software: HostSoftware, hsm_type: str) -> str:
-    """What the library needs and does not have; empty if it can be used."""
+def _missing_requirement(library: HsmLibrary, product: Product, software: HostSoftware, hsm_type: str) -> str:
+    """Return the first requirement of the library that is not met, as a phrase; empty if it can be used."""
     needs = NEEDS[library]
     if version_of(software.openssl) < version_of(needs.openssl):
         return f"OpenSSL {needs.openssl} or later (found: {software.openssl or 'no command openssl'})"
@@ -103,11 +124,11 @@ def _obstacle(library: HsmLibrary, product: Product, software: HostSoftware, hsm
         return f"an hsm2m.medium cluster (found: {hsm_type})"
     if product is Product.HAPROXY and version_of(software.haproxy) < (2, 6):
         return f"HAProxy 2.6 or later (found: {software.haproxy or 'no command haproxy'})"
-    if product in _JAVA and not software.java_providers:
+    if product in _JAVA_PRODUCTS and not software.java_providers:
         return "Java 9 or later, with keytool"
     if needs.file and not software.find(needs.file):
         return f"the package {needs.package}"
     if library is HsmLibrary.CLOUDHSM_JCE and version_of(software.java_compiler) < (11,):
-        found = software.java_compiler or "Java without that module"
-        return f"a JDK 11 or later, with the module jdk.compiler, to register the key (found: {found})"
+        compiler_version = software.java_compiler or "Java without that module"
+        return f"a JDK 11 or later, with the module jdk.compiler, to register the key (found: {compiler_version})"
     return ""

@@ -1,4 +1,9 @@
-"""What listens on the ports of a server, as its configuration says, and how HAProxy and Tomcat say it."""
+"""Describes the addresses and ports that a server is configured to listen on.
+
+`other_sites.py` uses the `Listener` objects to decide whether the TLS site that hsmctl adds conflicts with an existing
+one. This module also has the helpers for addresses and ports, and the parsers for HAProxy and Tomcat. Those for NGINX
+and Apache are in `nginx_sites.py` and `apache_sites.py`.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +20,12 @@ ANY = "0.0.0.0"  # noqa: S104 - nothing listens here
 ANY6 = "::"
 EVERY_PORT = range(65_536)
 MAX_DEPTH = 20
-"""Of files that include each other."""
+"""The deepest nesting of included files that is followed."""
 _NOT_TCP = re.compile(r"/|(unix|abnsz?|fd|sockpair|uxst|uxdg|udp[46]?|quic[46]|dgram\+\w+)@")
 _SETENV = re.compile(r"""^[ \t]*(?:pre)?setenv[ \t]+(\w+)[ \t]+["']?([^\s"']+)""", re.MULTILINE)
 _ELEMENT = re.compile(r"""<(Server|Connector)\b((?:"[^"]*"|'[^']*'|[^>"'])*)>""")
 ReadFiles = Callable[[str], Mapping[str, str]]
-"""The text of each file that a path with wildcards matches, in the order in which servers read them."""
+"""A function that returns the text of each file that a glob pattern matches, in the order servers read them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,15 +53,15 @@ class Listener:
     ports: range | None
     """None if a variable gives the port, and its value is not known."""
     site: bool = False
-    """Whether it can share its port with sites of other names."""
+    """Whether it is a virtual host, which can share its port with others that have different names."""
     names: tuple[str, ...] = ()
     tls: bool = False
     default: bool = False
     """Whether it is declared the default site."""
     rejects: bool = False
-    """Whether it only turns clients away."""
+    """Whether it only refuses or redirects requests, and serves no content."""
     proxied: bool = False
-    """Whether it expects the PROXY protocol, which then holds for every site of its address."""
+    """Whether it expects the PROXY protocol, which then applies to every site on its address."""
     conditional: bool = False
     """Whether it depends on a condition that hsmctl cannot evaluate."""
 
@@ -64,31 +69,31 @@ class Listener:
         return f"{printable(self.file)}:{self.line}"
 
     def on(self, port: int) -> bool:
-        """Whether it is known to use the port."""
+        """Return whether the listener is known to use the port."""
         return self.ports is not None and port in self.ports
 
 
 def address_of(text: str) -> str:
-    """An address in its shortest form."""
+    """Return an IP address in its shortest form, with wildcards and `localhost` resolved; other names stay."""
     text = text.strip("[]").lower()
     text = {"": ANY, "*": ANY, "_default_": ANY, "localhost": "127.0.0.1"}.get(text, text)
     try:
-        found = ipaddress.ip_address(text)
+        address = ipaddress.ip_address(text)
     except ValueError:
         return text
-    return str(getattr(found, "ipv4_mapped", None) or found)
+    return str(getattr(address, "ipv4_mapped", None) or address)
 
 
 def ports_of(text: str) -> range | None:
-    """A port or a range of ports; None for any other text."""
-    ends = text.split("-", 1)
-    if all(each.isascii() and each.isdigit() and len(each) < 10 for each in ends):
-        return range(int(ends[0]), int(ends[-1]) + 1)
+    """Parse a port or a range of ports, such as 8000-8010; return None for any other text."""
+    bounds = text.split("-", 1)
+    if all(bound.isascii() and bound.isdigit() and len(bound) < 10 for bound in bounds):
+        return range(int(bounds[0]), int(bounds[-1]) + 1)
     return None
 
 
 def endpoint(text: str, port: range | None) -> tuple[str, range | None]:
-    """The address and ports in PORT, ADDRESS or ADDRESS:PORT; `port` is the default."""
+    """Parse PORT, ADDRESS or ADDRESS:PORT into an address and ports; the ports are None for a variable."""
     if ports_of(text) or ("$" in text and ":" not in text):
         return ANY, ports_of(text)
     if text.endswith("]") or ":" not in text:
@@ -98,67 +103,85 @@ def endpoint(text: str, port: range | None) -> tuple[str, range | None]:
 
 
 def is_name(address: str) -> bool:
-    """Whether an address is a host name or a variable."""
+    """Return whether an address is a host name or a variable, rather than an IP address."""
     return ":" not in address and not address.replace(".", "").isdigit()
 
 
-def overlap(one: str, other: str) -> bool:
-    """Whether two addresses of sockets can get the same connection. One for all of IPv6 can take IPv4 too."""
-    if one == other or ANY6 in (one, other) or is_name(one) or is_name(other):
+def overlap(first: str, second: str) -> bool:
+    """Return whether sockets on the two addresses could receive the same connection.
+
+    The IPv6 wildcard can accept IPv4 too, and a host name could stand for any address.
+    """
+    if first == second or ANY6 in (first, second) or is_name(first) or is_name(second):
         return True
-    return ANY in (one, other) and ":" not in one + other
+    return ANY in (first, second) and ":" not in first + second
 
 
 def unreadable(file: str, why: str) -> Conflict:
-    """The error for a configuration that cannot be followed."""
+    """Return the error for a configuration file that cannot be read or parsed."""
     return Conflict(f"cannot read {printable(file)}", printable(why), "correct the file, and try again")
 
 
-def line_at(text: str, place: int) -> int:
-    """The number of the line with this character."""
-    return text.count("\n", 0, place) + 1
+def line_at(text: str, offset: int) -> int:
+    """Return the number of the line that contains the character at this offset."""
+    return text.count("\n", 0, offset) + 1
 
 
 def haproxy_listeners(files: Mapping[str, str], variables: Mapping[str, str]) -> Iterator[Listener]:
-    """Every `bind` and `stats socket`."""
-    known = {**variables, **dict(_SETENV.findall("\n".join(files.values())))}
+    """Yield a listener for each TCP address in HAProxy's `bind` and `stats socket` lines.
+
+    Args:
+        files: The text of each configuration file, by path.
+    """
+    all_variables = {**variables, **dict(_SETENV.findall("\n".join(files.values())))}
     for file, text in files.items():
-        for found in re.finditer(r"^[ \t]*(?:bind|stats[ \t]+socket)[ \t]+([^\s#]+)", text, re.MULTILINE):
-            filled = re.sub(r"\$\{(\w+)\}|\$(\w+)", lambda name: known.get(name[1] or name[2], name[0]), found[1])
-            for where in re.sub("[\"']", "", filled).split(","):
-                if not _NOT_TCP.match(where):
-                    address, _, ports = where.rpartition("@")[2].rpartition(":")
-                    address = address_of(address or ("::" if "6@" in where else ""))
-                    yield Listener(file=file, line=line_at(text, found.start()), address=address, ports=ports_of(ports))
+        for match in re.finditer(r"^[ \t]*(?:bind|stats[ \t]+socket)[ \t]+([^\s#]+)", text, re.MULTILINE):
+            addresses = re.sub(
+                r"\$\{(\w+)\}|\$(\w+)",
+                lambda reference: all_variables.get(reference[1] or reference[2], reference[0]),
+                match[1],
+            )
+            for bind_address in re.sub("[\"']", "", addresses).split(","):
+                if not _NOT_TCP.match(bind_address):
+                    address, _, ports = bind_address.rpartition("@")[2].rpartition(":")
+                    address = address_of(address or ("::" if "6@" in bind_address else ""))
+                    yield Listener(file=file, line=line_at(text, match.start()), address=address, ports=ports_of(ports))
 
 
-def tomcat_listeners(main: str, read: ReadFiles) -> Iterator[Listener]:
-    """Every connector and the shutdown port; raises Conflict if a file that server.xml includes is missing."""
-    home = posixpath.dirname(main)
-    files = dict(read(main))
+def tomcat_listeners(main_path: str, read: ReadFiles) -> Iterator[Listener]:
+    """Yield a listener for each of Tomcat's connectors and for its shutdown port.
+
+    Raises Conflict if a file that server.xml includes is missing.
+    """
+    home = posixpath.dirname(main_path)
+    files = dict(read(main_path))
     offset = 0
     properties = "".join(read(f"{home}/catalina.properties").values())
-    known = dict(re.findall(r"^[ \t]*([\w.-]+)[ \t]*[=:][ \t]*(\S*)", properties, re.MULTILINE))
-    for entity in re.findall(r"""<!ENTITY\s+\S+\s+SYSTEM\s+["'](?:file:(?://)?)?([^"']+)""", _bare(files[main])):
+    property_values = dict(re.findall(r"^[ \t]*([\w.-]+)[ \t]*[=:][ \t]*(\S*)", properties, re.MULTILINE))
+    for entity in re.findall(
+        r"""<!ENTITY\s+\S+\s+SYSTEM\s+["'](?:file:(?://)?)?([^"']+)""", _strip_xml_comments(files[main_path])
+    ):
         if not (included := read(posixpath.normpath(posixpath.join(home, entity)))):
-            raise unreadable(main, f"it includes {entity}, which is missing")
+            raise unreadable(main_path, f"it includes {entity}, which is missing")
         files |= included
-    for file, written in files.items():
-        text = re.sub(r"\$\{([\w.-]+)\}", lambda name: known.get(name[1], name[0]), _bare(written))
-        for found in _ELEMENT.finditer(text):
-            values = {name: value for name, _, value in re.findall(r"""(\w+)\s*=\s*(["'])(.*?)\2""", found[2])}
-            if found[1] == "Server":
-                offset = (ports_of(values.get("portOffset", "0")) or range(1)).start
-            if values.get("port", "-1") != "-1":
-                ports = ports_of(values["port"])
+    for file, raw_text in files.items():
+        text = re.sub(
+            r"\$\{([\w.-]+)\}", lambda name: property_values.get(name[1], name[0]), _strip_xml_comments(raw_text)
+        )
+        for element in _ELEMENT.finditer(text):
+            attributes = {name: value for name, _, value in re.findall(r"""(\w+)\s*=\s*(["'])(.*?)\2""", element[2])}
+            if element[1] == "Server":
+                offset = (ports_of(attributes.get("portOffset", "0")) or range(1)).start
+            if attributes.get("port", "-1") != "-1":
+                ports = ports_of(attributes["port"])
                 yield Listener(
                     file=file,
-                    line=line_at(text, found.start()),
-                    address=address_of(values.get("address", "localhost" if found[1] == "Server" else "::")),
+                    line=line_at(text, element.start()),
+                    address=address_of(attributes.get("address", "localhost" if element[1] == "Server" else "::")),
                     ports=ports and range(ports.start + offset, ports.stop + offset),
                 )
 
 
-def _bare(text: str) -> str:
-    """XML without its comments; every line keeps its number."""
+def _strip_xml_comments(text: str) -> str:
+    """Return XML without its comments; every line keeps its number."""
     return re.sub(r"<!--.*?-->", lambda comment: "\n" * comment[0].count("\n"), text, flags=re.DOTALL)

@@ -1,4 +1,9 @@
-"""Finds the listeners in the configuration of NGINX (its modules ngx_http_core, ngx_stream_core and ngx_mail_core)."""
+"""Parses the configuration of NGINX to find the addresses, ports and names that it serves.
+
+`server_configuration.py` supplies a function that reads files from the host, and gets `Listener` objects back.
+`other_sites.py` then decides from them whether the TLS site that hsmctl adds conflicts with an existing one. The syntax
+is that of the NGINX modules ngx_http_core, ngx_stream_core and ngx_mail_core.
+"""
 
 from __future__ import annotations
 
@@ -22,43 +27,59 @@ _WORD = re.compile(r"""\s+|#[^\n]*|[{};]|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|(?:
 _PROTOCOLS = ("http", "stream", "mail")
 
 
-def nginx_listeners(main: str, read: ReadFiles) -> Iterator[Listener]:
-    """The listeners in the order of reading; raises Conflict if the configuration cannot be followed."""
-    home = posixpath.dirname(main)
-    for block in _included([Directive(main, 1, "include", [main])], home, read):
-        for server in _included(block.body, home, read) if block.name in _PROTOCOLS else ():
+def nginx_listeners(main_path: str, read: ReadFiles) -> Iterator[Listener]:
+    """Yield the TCP listeners in the order in which NGINX reads them.
+
+    Raises Conflict if the configuration cannot be parsed or an included file is missing.
+    """
+    home = posixpath.dirname(main_path)
+    for block in _expand_includes([Directive(main_path, 1, "include", [main_path])], home, read):
+        for server in _expand_includes(block.body, home, read) if block.name in _PROTOCOLS else ():
             if server.name == "server":
-                yield from _server(server, list(_included(server.body, home, read)), read, site=block.name == "http")
+                yield from _server_listeners(
+                    server, list(_expand_includes(server.body, home, read)), read, site=block.name == "http"
+                )
 
 
-def _server(server: Directive, body: Sequence[Directive], read: ReadFiles, *, site: bool) -> Iterator[Listener]:
-    names = [name for each in body if each.name == "server_name" for name in each.values]
+def _server_listeners(
+    server: Directive, body: Sequence[Directive], read: ReadFiles, *, site: bool
+) -> Iterator[Listener]:
+    """Yield the listeners of a `server` block, which uses port 80 if it has no `listen` directive.
+
+    Args:
+        site: Whether the block is in `http`, where servers can share a port and are told apart by name.
+    """
+    names = [name for directive in body if directive.name == "server_name" for name in directive.values]
     if "$hostname" in names:
         names += "".join(read("/proc/sys/kernel/hostname").values()).split()
-    said = [" ".join((each.name, *each.values)) for each in body]
-    listens = [each for each in body if each.name == "listen" and each.values]
+    statements = [" ".join((directive.name, *directive.values)) for directive in body]
+    listens = [directive for directive in body if directive.name == "listen" and directive.values]
     for listen in listens or [Directive(server.file, server.line, "listen", ["80"])]:
-        where, *flags = listen.values
-        if where.startswith("unix:") or {"udp", "quic"} & set(flags):
+        address_text, *flags = listen.values
+        if address_text.startswith("unix:") or {"udp", "quic"} & set(flags):
             continue
-        address, ports = endpoint(where, ports_of("80"))
+        address, ports = endpoint(address_text, ports_of("80"))
         yield Listener(
             file=listen.file,
             line=listen.line,
             address=address,
             ports=ports,
             site=site,
-            names=tuple(each for name in names for each in _spelled_out(name)),
-            tls="ssl" in flags or "ssl on" in said,
+            names=tuple(expanded_name for name in names for expanded_name in _expand_server_name(name)),
+            tls="ssl" in flags or "ssl on" in statements,
             proxied="proxy_protocol" in flags,
             default=bool({"default_server", "default"} & set(flags)),
-            rejects=any(re.match(r"return [345]|ssl_reject_handshake on", each) for each in said),
+            rejects=any(re.match(r"return [345]|ssl_reject_handshake on", statement) for statement in statements),
         )
         if address == ANY6 and "ipv6only=off" in flags:
             yield Listener(file=listen.file, line=listen.line, address=ANY, ports=ports)
 
 
-def _spelled_out(name: str) -> tuple[str, ...]:
+def _expand_server_name(name: str) -> tuple[str, ...]:
+    """Return the names that a `server_name` value stands for: `.a.test` means `a.test` and `*.a.test`.
+
+    Names are put in lower case, but a regular expression, which begins with `~`, is kept as it is.
+    """
     if name.startswith("~"):
         return (name,)
     if name.startswith("."):
@@ -66,29 +87,30 @@ def _spelled_out(name: str) -> tuple[str, ...]:
     return (name.lower(),)
 
 
-def _included(body: Sequence[Directive], home: str, read: ReadFiles, depth: int = 0) -> Iterator[Directive]:
-    """The directives of a block, with those of the files that it includes."""
-    for each in body:
-        if each.name != "include" or not each.values:
-            yield each
+def _expand_includes(body: Sequence[Directive], home: str, read: ReadFiles, depth: int = 0) -> Iterator[Directive]:
+    """Yield the directives of a block, with each `include` replaced by the directives of its files."""
+    for directive in body:
+        if directive.name != "include" or not directive.values:
+            yield directive
             continue
-        pattern = posixpath.normpath(posixpath.join(home, each.values[0]))
+        pattern = posixpath.normpath(posixpath.join(home, directive.values[0]))
         files = read(pattern)
         if not files and not re.search(r"[*?[]", pattern):
-            raise unreadable(each.file, f"it includes {pattern}, which is missing")
+            raise unreadable(directive.file, f"it includes {pattern}, which is missing")
         if depth > MAX_DEPTH:
-            raise unreadable(each.file, "it includes itself")
+            raise unreadable(directive.file, "it includes itself")
         for file, text in files.items():
-            yield from _included(_parsed(file, text), home, read, depth + 1)
+            yield from _expand_includes(_parse_file(file, text), home, read, depth + 1)
 
 
-def _parsed(file: str, text: str) -> list[Directive]:
+def _parse_file(file: str, text: str) -> list[Directive]:
+    """Parse a file into a tree of directives; raise Conflict if a directive or block is not closed properly."""
     blocks: list[list[Directive]] = [[]]
     words: list[str] = []
-    line = first = 1
+    line = start_line = 1
     for word in _WORD.findall(text):
         if word in (";", "{"):
-            blocks[-1].append(Directive(file, first, "".join(words[:1]), words[1:]))
+            blocks[-1].append(Directive(file, start_line, "".join(words[:1]), words[1:]))
             blocks += [blocks[-1][-1].body] if word == "{" else []
             words = []
         elif word == "}":
@@ -97,7 +119,7 @@ def _parsed(file: str, text: str) -> list[Directive]:
             blocks.pop()
             words = []
         elif not word.isspace() and not word.startswith("#"):
-            first = first if words else line
+            start_line = start_line if words else line
             words.append(re.sub(r"""\\(["'\\])""", r"\1", word[1:-1] if word[0] in "\"'" else word))
         line += word.count("\n")
     if words or blocks[1:]:

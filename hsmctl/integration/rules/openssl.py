@@ -1,4 +1,9 @@
-"""How a server's OpenSSL finds the HSM and a key: its own configuration, variables, and files that refer to keys."""
+"""Generates the files and variables with which the OpenSSL of NGINX, Apache or HAProxy uses keys on an HSM.
+
+The server gets its own openssl.cnf, which activates the provider or engine in `Integration.library`. In place of a
+private key file it gets a PKCS#11 URI, or a reference file: PEM that only points to the key on the HSM. `files.py` adds
+the result to the files that `integration apply` writes on the host.
+"""
 
 from __future__ import annotations
 
@@ -17,21 +22,27 @@ _UTF8_STRING = 0x0C
 
 
 def openssl_variables(integration: Integration, pin: str) -> Mapping[str, str]:
-    """The variables of the server."""
+    """Return the server's environment variables: the PIN for AWS's libraries, and the path of openssl.cnf."""
     variables = {"CLOUDHSM_PIN": pin} if integration.library in BY_REFERENCE else {}
-    return variables | ({"OPENSSL_CONF": integration.path("openssl.cnf")} if _activation(integration) else {})
+    return variables | ({"OPENSSL_CONF": integration.path("openssl.cnf")} if _activation_lines(integration) else {})
 
 
 def openssl_parts(integration: Integration, references: Mapping[str, str]) -> Iterator[OwnFile]:
-    """The files. The system's configuration is included and never changed, or every program would use the HSM."""
-    if activation := _activation(integration):
+    """Yield the server's openssl.cnf, if it needs one, and a reference file for each key.
+
+    The system's configuration is included but never changed, or else every program would use the HSM.
+
+    Args:
+        references: The reference files from cloudhsm-cli, by key type, such as `rsa`. Only AWS's libraries use them.
+    """
+    if activation := _activation_lines(integration):
         section = integration.openssl_section or "openssl_init"
         included = integration.openssl_file and f".include {openssl_value(integration.openssl_file)}"
         content = lines(f"openssl_conf = {section}", included, f"[{section}]", *activation)
         yield OwnFile(path=integration.path("openssl.cnf"), topic="OpenSSL", content=content)
     derived = integration.library not in BY_REFERENCE
     for key in integration.keys if integration.library is not HsmLibrary.PKCS11_ENGINE else ():
-        content = _uri_pem(_uri(integration, key)) if derived else references.get(key.kind, "")
+        content = _uri_pem(_key_uri(integration, key)) if derived else references.get(key.kind, "")
         if integration.product is Product.HAPROXY:
             content = key.certificate + content
         path = key_source(integration, key)
@@ -39,20 +50,20 @@ def openssl_parts(integration: Integration, references: Mapping[str, str]) -> It
 
 
 def key_source(integration: Integration, key: ServiceKey) -> str:
-    """What the server gets instead of a key file."""
+    """Return what the server's configuration names as its key: a PKCS#11 URI, or the path of a reference file."""
     if integration.library is HsmLibrary.PKCS11_ENGINE:
-        return f"{_uri(integration, key)}?pin-source=file:{integration.path('pin')}"
+        return f"{_key_uri(integration, key)}?pin-source=file:{integration.path('pin')}"
     return integration.path(f"{key.kind}-reference.pem")
 
 
-def _activation(integration: Integration) -> tuple[str, ...]:
-    """The lines that activate the library; none if the server does that itself."""
+def _activation_lines(integration: Integration) -> tuple[str, ...]:
+    """Return the lines of openssl.cnf that activate the library; none if the server activates it itself."""
     match integration.library:
         case HsmLibrary.CLOUDHSM_PROVIDER if integration.product is not Product.HAPROXY:
-            return _provider("cloudhsm")
+            return _provider_lines("cloudhsm")
         case HsmLibrary.PKCS11_PROVIDER:
             return (
-                *_provider("pkcs11"),
+                *_provider_lines("pkcs11"),
                 f"pkcs11-module-path = {openssl_value(integration.module)}",
                 f"pkcs11-module-token-pin = file:{integration.path('pin')}",
                 "pkcs11-module-quirks = no-deinit no-operation-state",
@@ -64,13 +75,13 @@ def _activation(integration: Integration) -> tuple[str, ...]:
             return ()
 
 
-def _provider(name: str) -> tuple[str, ...]:
+def _provider_lines(name: str) -> tuple[str, ...]:
     listed = ("providers = provider_sect", "[provider_sect]", "default = default_sect", f"{name} = {name}_sect")
     return *listed, "[default_sect]", "activate = 1", f"[{name}_sect]", "activate = 1"
 
 
-def _uri(integration: Integration, key: ServiceKey) -> str:
-    """The key's PKCS#11 URI, with every character encoded that a server's configuration could interpret."""
+def _key_uri(integration: Integration, key: ServiceKey) -> str:
+    """Return the key's PKCS#11 URI, percent-encoding every character that a server could interpret."""
     attributes = {
         "token": quote(integration.token_label, safe=""),
         "slot-id": "" if integration.token_slot is None else str(integration.token_slot),
@@ -82,12 +93,14 @@ def _uri(integration: Integration, key: ServiceKey) -> str:
 
 
 def _uri_pem(uri: str) -> str:
-    """A URI in the form that pkcs11-provider accepts wherever a program reads a key file."""
-    encoded = _der(_SEQUENCE, _der(_VISIBLE_STRING, b"PKCS#11 Provider URI v1.0") + _der(_UTF8_STRING, uri.encode()))
+    """Wrap a URI in the PEM format that pkcs11-provider accepts wherever a program reads a key file."""
+    encoded = _encode_der(
+        _SEQUENCE, _encode_der(_VISIBLE_STRING, b"PKCS#11 Provider URI v1.0") + _encode_der(_UTF8_STRING, uri.encode())
+    )
     body = wrap(base64.b64encode(encoded).decode(), 64)
     return lines("-----BEGIN PKCS#11 PROVIDER URI-----", *body, "-----END PKCS#11 PROVIDER URI-----")
 
 
-def _der(tag: int, value: bytes) -> bytes:
+def _encode_der(tag: int, value: bytes) -> bytes:
     length = len(value).to_bytes((len(value).bit_length() + 7) // 8)
     return bytes([tag] if len(value) < 0x80 else [tag, 0x80 | len(length)]) + length + value

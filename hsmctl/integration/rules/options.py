@@ -1,4 +1,9 @@
-"""What the operator asks for. Values end up in the configurations of servers, so each must have a plain form."""
+"""Holds and validates the options of `integration plan` and `integration apply`.
+
+These commands set up a server or program (the product) to use keys on an HSM. The values end up in the server's
+configuration files, so each must match a strict pattern that leaves no room for special characters.
+`commands/options.py` builds the `IntegrationOptions`, and `plans.py` has them checked here.
+"""
 
 from __future__ import annotations
 
@@ -36,16 +41,18 @@ _FORMS = {
     "--module": _PATH,
     "--home": _PATH,
 }
+"""For each option, the pattern that its value must match, and the description for the error message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateSource:
-    """Where the certificates come from; without a source, keys keep those that they have."""
+    """The options that say where certificates come from. Without any, the keys keep their certificates."""
 
     files: Mapping[str, bytes] = field(default_factory=dict)
     """The content of certificate files, by name."""
     ca_key: str = ""
     ca_token: str = ""
+    """The cluster or token that holds `ca_key`; empty if it is where the service's keys are."""
     ca_certificate: bytes = b""
     self_signed: bool = False
     csr_folder: str = ""
@@ -54,15 +61,15 @@ class CertificateSource:
 
     @property
     def chosen(self) -> list[str]:
-        """The options that name a source."""
+        """The names of the given options that select a source, such as `--cert`. At most one is allowed."""
         sources = (self.files, self.ca_key, self.self_signed, self.csr_folder)
         names = ("--cert", "--ca-key", "--self-signed", "--csr-out")
-        return [name for name, given in zip(names, sources, strict=True) if given]
+        return [name for name, value in zip(names, sources, strict=True) if value]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IntegrationOptions:
-    """The options of `plan` and `apply`. An empty one keeps the value that the integration has."""
+    """The options of `plan` and `apply`. An empty option keeps the integration's current value."""
 
     name: str
     host: str = ""
@@ -84,18 +91,22 @@ class IntegrationOptions:
     home: str = ""
 
 
-def check_form(what: str, value: str) -> None:
-    """Raise UsageError unless a value has the form that its option needs."""
-    pattern, wanted = _FORMS[what]
-    found = re.fullmatch(pattern, value)
-    if not found or int(found.groupdict().get("port", 0)) > 65_535:
-        raise UsageError(f"{what} '{brief(printable(value))}'", "this value cannot be used", f"give {wanted}")
+def check_form(option: str, value: str) -> None:
+    """Raise UsageError unless the value matches the pattern for its option.
+
+    Args:
+        option: A key of `_FORMS`, such as `--listen` or `key label`.
+    """
+    pattern, description = _FORMS[option]
+    match = re.fullmatch(pattern, value)
+    if not match or int(match.groupdict().get("port", 0)) > 65_535:
+        raise UsageError(f"{option} '{brief(printable(value))}'", "this value cannot be used", f"give {description}")
 
 
 def check_options(options: IntegrationOptions) -> None:
     """Raise UsageError if a value is not valid, or options contradict each other."""
     check_form("name", options.name)
-    for option, value, _ in _given(options):
+    for option, value, _ in _given_options(options):
         if option in _FORMS:
             check_form(option, value)
     source = options.certificates
@@ -107,26 +118,26 @@ def check_options(options: IntegrationOptions) -> None:
 
 def check_options_fit(options: IntegrationOptions, product: Product) -> None:
     """Raise UsageError if an option has no meaning for the product."""
-    for option, _, products in _given(options):
+    for option, _, products in _given_options(options):
         if product not in products:
             raise UsageError(f"{option} with {product}", f"it is for {', '.join(products)}", "omit it")
 
 
-def _given(options: IntegrationOptions) -> Iterator[tuple[str, str, tuple[Product, ...]]]:
-    """Each option that was given, with its value and the products that it is for."""
-    every = tuple(Product)
-    keyed = (*CERTIFIED, Product.PKCS11)
+def _given_options(options: IntegrationOptions) -> Iterator[tuple[str, str, tuple[Product, ...]]]:
+    """Yield each option that was given, with its value and the products that it applies to."""
+    all_products = tuple(Product)
+    products_with_keys = (*CERTIFIED, Product.PKCS11)
     rows = (
         ("--listen", options.listen, SERVERS),
         ("--upstream", options.upstream, OPENSSL_SERVERS),
-        ("--user", options.user, every),
-        ("--unit", options.unit, keyed),
-        ("--crypto-user", options.crypto_user, every),
-        ("--module", options.module, every),
+        ("--user", options.user, all_products),
+        ("--unit", options.unit, products_with_keys),
+        ("--crypto-user", options.crypto_user, all_products),
+        ("--module", options.module, all_products),
         ("--home", options.home, (Product.TOMCAT, Product.ORACLE)),
         *(("--server-name", name, CERTIFIED) for name in options.server_names),
-        *(("--key", key, keyed) for key in options.keys),
-        *(("--generate", kind, keyed) for kind in options.generate),
+        *(("--key", key, products_with_keys) for key in options.keys),
+        *(("--generate", kind, products_with_keys) for kind in options.generate),
         *((option, option, CERTIFIED) for option in options.certificates.chosen),
     )
     return (row for row in rows if row[1])

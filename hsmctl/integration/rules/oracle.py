@@ -1,4 +1,10 @@
-"""Transparent Data Encryption of Oracle Database 19c (user guide, oracle-tde). Oracle creates the master key."""
+"""Generates the files and checks for Transparent Data Encryption (TDE) of Oracle Database 19c with an HSM.
+
+`integration apply` only copies the PKCS#11 library to where Oracle looks for it, and adds a line to sqlnet.ora. Oracle
+itself creates the master key, when the administrator runs the SQL from `next_statements`. The functions named
+`…_finding` judge data that their callers have read, for plans and for `integration check`. The set-up follows the
+CloudHSM user guide, page oracle-tde.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +23,13 @@ from hsmctl.integration.rules.integration import Integration
 LIBRARY_FOLDER = "/opt/oracle/extapi/64/hsm"
 FOLDERS = (LIBRARY_FOLDER, "/opt/oracle/extapi/64", "/opt/oracle/extapi", "/opt/oracle")
 MASTER_KEY = b"ORACLE.TDE.HSM.MK."
-"""How the label of a master key begins (UNCONFIRMED: AWS's guide does not name it)."""
+"""The prefix of a master key's label (UNCONFIRMED: AWS's guide does not name it)."""
 DATA_LOSS = "without its current and previous master keys, an Oracle database and its backups can never be decrypted"
 _HSM_WALLET = r"(?i:[ \t]*encryption_wallet_location *= *\( *source *= *\( *method *= *hsm *\) *\)[ \t\r]*$)"
 
 
 def oracle_parts(integration: Integration) -> Iterator[FilePart]:
-    """The copy of the library, and the line in sqlnet.ora."""
+    """Yield the copy of the library, and the block for sqlnet.ora that makes the HSM the key store."""
     path = library_copy(integration)
     module = integration.module
     yield OwnFile(path=path, topic="library", mode=0o755, owner=integration.user, derived=False, copy_of=module)
@@ -32,22 +38,22 @@ def oracle_parts(integration: Integration) -> Iterator[FilePart]:
 
 
 def library_copy(integration: Integration) -> str:
-    """Where Oracle looks for the PKCS#11 library."""
+    """Return the path at which Oracle looks for the PKCS#11 library."""
     return f"{LIBRARY_FOLDER}/{PurePosixPath(integration.module).name}"
 
 
 def sqlnet_file(integration: Integration) -> str:
-    """The file that names the key store."""
+    """Return the path of sqlnet.ora, the file that names Oracle's key store."""
     return f"{integration.home}/network/admin/sqlnet.ora"
 
 
 def homes_in(oratab: str) -> list[str]:
-    """The ORACLE_HOME of each database in /etc/oratab, each once."""
+    """Return the distinct ORACLE_HOME folders in the text of /etc/oratab."""
     return sorted(set(re.findall(r"^\w[^:\n]*:(/[^:\n]+):", oratab, re.MULTILINE)))
 
 
 def next_statements(crypto_user: str) -> tuple[str, str]:
-    """What the administrator of the database does after the files are written."""
+    """Return the SQL that the administrator must run: to create the master key, and to open the key store."""
     identified = f'identified by "{crypto_user}{":" if crypto_user else ""}PASSWORD";'
     return (
         f"as sysdba, only once (each run makes a new master key): administer key management set key {identified}",
@@ -56,8 +62,11 @@ def next_statements(crypto_user: str) -> tuple[str, str]:
 
 
 def release_finding(home: str, libraries: Sequence[str]) -> Finding:
-    """Whether the release is 19c, by the names of the client libraries in ORACLE_HOME; older ones are links."""
-    releases = [int(found[1]) for path in libraries if (found := re.search(r"\.so\.([0-9]{1,3})\.", path))]
+    """Check that the release is 19c, judging by the names of the client libraries in ORACLE_HOME.
+
+    The highest number counts, because the names with lower ones are only links.
+    """
+    releases = [int(match[1]) for path in libraries if (match := re.search(r"\.so\.([0-9]{1,3})\.", path))]
     if not releases:
         return unknown("Oracle", f"{home}/lib has no libclntsh.so.*", "name ORACLE_HOME with --home")
     if max(releases) != 19:
@@ -66,30 +75,39 @@ def release_finding(home: str, libraries: Sequence[str]) -> Finding:
 
 
 def folder_finding(integration: Integration, files: Sequence[str]) -> Finding:
-    """Whether Oracle can load only the right library."""
+    """Check that Oracle's library folder, whose `files` are given, holds nothing but hsmctl's copy."""
     others = [path for path in files if path != library_copy(integration)]
     if others:
         return bad("library", f"Oracle may load {', '.join(others)}", f"move other files out of {LIBRARY_FOLDER}")
     return ok("library", f"{LIBRARY_FOLDER} has no other file")
 
 
-def wallet_finding(integration: Integration, sqlnet: str) -> Finding:
-    """Whether another key store is configured. Replacing it would cut the database off from its present keys."""
+def wallet_finding(integration: Integration, sqlnet_text: str) -> Finding:
+    """Check that sqlnet.ora names no other key store, since replacing it would cut the database off from its keys."""
     path = sqlnet_file(integration)
-    rest = re.sub(f"^{_HSM_WALLET}", "", without_block(integration.name, path, sqlnet), flags=re.MULTILINE)
-    if re.search(r"^\s*encryption_wallet_location", rest, re.IGNORECASE | re.MULTILINE):
+    other_settings = re.sub(
+        f"^{_HSM_WALLET}", "", without_block(integration.name, path, sqlnet_text), flags=re.MULTILINE
+    )
+    if re.search(r"^\s*encryption_wallet_location", other_settings, re.IGNORECASE | re.MULTILINE):
         fix = "if it holds master keys, migrate them as Oracle describes; else delete that entry"
         return bad("wallet", f"{path} names another key store", fix)
     return ok("wallet", f"{path} names no other key store")
 
 
-def backup_finding(seen: datetime, backups: Sequence[Backup]) -> Finding:
-    """Whether a backup was made after all master keys existed. HSMs store no date, so their first sighting counts."""
-    ready = [(each.created, each.backup_id) for each in backups if each.state is BackupState.READY and each.created]
+def backup_finding(first_seen: datetime, backups: Sequence[Backup]) -> Finding:
+    """Check that the cluster has a backup that is newer than all master keys.
+
+    Args:
+        first_seen: When hsmctl first saw the newest master key. It stands in for the creation date, which HSMs do not
+            store.
+    """
+    ready_backups = [
+        (backup.created, backup.backup_id) for backup in backups if backup.state is BackupState.READY and backup.created
+    ]
     fix = "check again after the next backup: AWS makes one every 24 hours, and when an HSM is added"
-    if not ready:
+    if not ready_backups:
         return bad("backup", "the cluster has no READY backup", fix)
-    created, backup_id = max(ready)
-    if created > seen:
+    created, backup_id = max(ready_backups)
+    if created > first_seen:
         return ok("backup", f"{backup_id} was taken after the newest master key was first seen")
-    return unknown("backup", f"no backup since the newest master key was first seen, at {instant(seen)}", fix)
+    return unknown("backup", f"no backup since the newest master key was first seen, at {instant(first_seen)}", fix)

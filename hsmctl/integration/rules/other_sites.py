@@ -1,4 +1,10 @@
-"""Decides whether the site of an integration takes requests from a site or listener that hsmctl did not write."""
+"""Decides whether the site that hsmctl adds to a web server conflicts with the server's other sites.
+
+An integration adds one TLS site with HSM keys to NGINX, Apache, HAProxy or Tomcat. That site must not shadow (take
+requests from) a site or listener that hsmctl did not write, and clients must be able to reach it.
+`server_configuration.py` builds `OtherSites` from the configuration on the host. The findings, each with a fix, become
+preconditions of `integration apply` and results of `integration check`.
+"""
 
 from __future__ import annotations
 
@@ -20,91 +26,105 @@ from hsmctl.integration.rules.web_servers import site_path
 
 TOPIC = "other sites"
 NO_SITE_HIDDEN = ("no other site or listener is shadowed", "the site conflicts with another one")
-_PLACEHOLDERS = ("", "_", "localhost", "default", "$hostname")
-"""What people call a site that is meant for every name."""
+"""The two texts of a plan's precondition: what must hold, and the problem if it does not."""
+_CATCH_ALL_NAMES = ("", "_", "localhost", "default", "$hostname")
+"""The server names that people give to a site that is meant to answer every name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OtherSites:
-    """A server's configuration with the site of an integration in its place."""
+    """The listeners of a server as they are with the integration's site installed, and the checks on them."""
 
     one: Integration
+    """The integration whose site is checked."""
     listeners: Sequence[Listener]
-    """In the order in which the server reads them."""
+    """The server's sites and other listeners, in the order in which it reads them."""
     listens: Sequence[Listener] = ()
-    """Apache's lines `Listen`, except hsmctl's."""
+    """Apache's `Listen` directives, except the one that hsmctl writes."""
     own_listen: bool = False
-    """Whether hsmctl's line `Listen` takes effect."""
+    """Whether the `Listen` directive that hsmctl writes takes effect."""
     sockets: Sequence[tuple[str, int]] = ()
     """The addresses and ports on which the host accepts connections now."""
     installed: Integration | None = None
-    """The record that the host has."""
+    """The integration as the host records it now; None if the host has no record of it."""
     wrote: bool = False
     """Whether the host has files of the integration but no record, which would name its port."""
 
     def finding(self) -> Finding:
-        """The first conflict, with its fix."""
-        found = next(self._conflicts(), None)
-        return found or ok(TOPIC, f"no other site or listener on port {self._port} is shadowed")
+        """Return the first conflict with another site or listener, or an ok finding if there is none."""
+        conflict = next(self._conflicts(), None)
+        return conflict or ok(TOPIC, f"no other site or listener on port {self._port} is shadowed")
 
     def findings(self) -> Iterator[Finding]:
-        """Everything about a site that is installed."""
+        """Yield all findings about an installed site: conflicts, and reasons why clients cannot reach it."""
         yield self.finding()
         yield from self.obstacles()
         if self.lacks_listen:
             yield bad("site", f"Apache has no Listen directive for port {self._port}", self.one.command("apply"))
 
     def obstacles(self) -> Iterator[Finding]:
-        """Why clients would not get the site of the integration."""
-        one = self.one
+        """Yield the reasons why clients could not reach the integration's site in NGINX or Apache."""
+        integration = self.one
         path = site_path(self.one)
         port = self._port
-        if one.product not in (Product.NGINX, Product.APACHE):
+        if integration.product not in (Product.NGINX, Product.APACHE):
             return
-        own = [each for each in self.listeners if each.file == path and each.site]
-        if not own:
+        own_sites = [listener for listener in self.listeners if listener.file == path and listener.site]
+        if not own_sites:
             files = f"{posixpath.dirname(path)}/*.conf"
             line = (
                 f"'include {files};' to the http block of"
-                if one.product is Product.NGINX
+                if integration.product is Product.NGINX
                 else f"'IncludeOptional {files}' to"
             )
-            says = f"{one.product} does not read {path}: its configuration includes no sites from that folder"
-            yield bad("site", says, f"on {one.host}, add {line} {main_file(one)}")
-        elif any(each.proxied for each in own):
-            says = "RemoteIPProxyProtocol is on for all sites, so a client without the PROXY protocol gets no answer"
-            yield bad("site", says, "move that line into the virtual hosts behind the load balancer")
-        elif proxied := next((each for each in self._beside if each.proxied), None):
-            says = f"{proxied} expects the PROXY protocol on port {port}, which holds for every site of that port"
-            yield bad("site", says, self._moving(proxied))
-        listens = (each for each in self.listens if each.on(port) and not each.conditional)
+            message = (
+                f"{integration.product} does not read {path}: its configuration includes no sites from that folder"
+            )
+            yield bad("site", message, f"on {integration.host}, add {line} {main_file(integration)}")
+        elif any(listener.proxied for listener in own_sites):
+            message = "RemoteIPProxyProtocol is on for all sites, so a client without the PROXY protocol gets no answer"
+            yield bad("site", message, "move that line into the virtual hosts behind the load balancer")
+        elif proxied := next((listener for listener in self._sites_on_same_address if listener.proxied), None):
+            message = f"{proxied} expects the PROXY protocol on port {port}, which holds for every site of that port"
+            yield bad("site", message, self._conflict_fix(proxied))
+        listens = (listener for listener in self.listens if listener.on(port) and not listener.conditional)
         if not self.has_listen and (
-            other := next((each for each in listens if overlap(each.address, self._address)), None)
+            other := next((listener for listener in listens if overlap(listener.address, self._address)), None)
         ):
             address = f"[{other.address}]" if ":" in other.address else other.address
-            says = f"{other} opens port {port} only on {address}, and Apache refuses a second Listen for it"
+            message = f"{other} opens port {port} only on {address}, and Apache refuses a second Listen for it"
             listen = shell_word(f"{address}:{port}")
-            yield bad("site", says, f"--listen {listen}, or another port")
+            yield bad("site", message, f"--listen {listen}, or another port")
 
     def warnings(self) -> Iterator[str]:
-        """Which site has answered names that are new to the port."""
-        had = self.installed.server_names if self.installed and self.installed.listen == self.one.listen else ()
-        new = [name for name in self.one.server_names if name not in had]
-        if new and (default := self._default) and not default.rejects:
-            yield f"{', '.join(new)} will no longer get the default site of port {self._port}, which is in {default}"
+        """Yield a warning if the port's default site has so far answered names that the integration takes over."""
+        previous_names = (
+            self.installed.server_names if self.installed and self.installed.listen == self.one.listen else ()
+        )
+        new_names = [name for name in self.one.server_names if name not in previous_names]
+        if new_names and (default := self._default_site) and not default.rejects:
+            yield (
+                f"{', '.join(new_names)} will no longer get the default site of port {self._port}, "
+                f"which is in {default}"
+            )
 
     @property
     def has_listen(self) -> bool:
-        """Whether Apache opens the port without a line of hsmctl."""
-        reached = (ANY, self._address, "127.0.0.1" if self._address == ANY else ANY)
-        return any(each.on(self._port) and each.address in reached and not each.conditional for each in self.listens)
+        """Whether Apache already opens the site's address and port without hsmctl's `Listen` directive."""
+        covering_addresses = (ANY, self._address, "127.0.0.1" if self._address == ANY else ANY)
+        return any(
+            listen.on(self._port) and listen.address in covering_addresses and not listen.conditional
+            for listen in self.listens
+        )
 
     @property
     def lacks_listen(self) -> bool:
-        """Whether no line of Apache can open the port."""
-        others = any(each.on(self._port) and overlap(each.address, self._address) for each in self.listens)
-        read = any(each.file == site_path(self.one) for each in self.listeners)
-        return self.one.product is Product.APACHE and read and not (others or self.own_listen)
+        """Whether Apache reads the integration's site, but no `Listen` directive can open its port."""
+        has_other_listen = any(
+            listen.on(self._port) and overlap(listen.address, self._address) for listen in self.listens
+        )
+        reads_site = any(listener.file == site_path(self.one) for listener in self.listeners)
+        return self.one.product is Product.APACHE and reads_site and not (has_other_listen or self.own_listen)
 
     @property
     def _port(self) -> int:
@@ -112,137 +132,190 @@ class OtherSites:
 
     @property
     def _address(self) -> str:
+        """The site's address, with either wildcard replaced by the one that Apache or Tomcat uses."""
         address = address_of(self.one.address)
-        every = {Product.APACHE: ANY, Product.TOMCAT: ANY6}.get(self.one.product)
-        return every if every and address in (ANY, ANY6) else address
+        wildcard = {Product.APACHE: ANY, Product.TOMCAT: ANY6}.get(self.one.product)
+        return wildcard if wildcard and address in (ANY, ANY6) else address
 
     @property
-    def _others(self) -> list[Listener]:
-        return [each for each in self.listeners if each.file != site_path(self.one) and each.on(self._port)]
+    def _others_on_port(self) -> list[Listener]:
+        return [
+            listener for listener in self.listeners if listener.file != site_path(self.one) and listener.on(self._port)
+        ]
 
     @property
-    def _beside(self) -> list[Listener]:
-        """The sites among which the server chooses by name."""
-        sites = (each for each in self._others if each.site and each.ports != EVERY_PORT)
-        return [each for each in sites if each.address == self._address]
+    def _sites_on_same_address(self) -> list[Listener]:
+        """The other sites with the same address and port, among which the server chooses by name."""
+        sites = (listener for listener in self._others_on_port if listener.site and listener.ports != EVERY_PORT)
+        return [site for site in sites if site.address == self._address]
 
     @property
-    def _default(self) -> Listener | None:
-        return min(self._beside, key=lambda each: not each.default, default=None)
+    def _default_site(self) -> Listener | None:
+        """The other site that gets unknown names on this address: the declared default, or else the first."""
+        return min(self._sites_on_same_address, key=lambda site: not site.default, default=None)
 
-    def _is_later(self, other: Listener) -> bool:
-        return any(each.file == site_path(self.one) for each in self.listeners[: self.listeners.index(other)])
+    def _is_read_after_own_site(self, other: Listener) -> bool:
+        return any(listener.file == site_path(self.one) for listener in self.listeners[: self.listeners.index(other)])
 
     def _conflicts(self) -> Iterator[Finding]:
+        """Yield a finding for each way in which the site competes with another for connections or names."""
         port = self._port
         name = self.one.name
-        for each in self._others:
-            if not each.site and overlap(each.address, self._address):
-                yield bad(TOPIC, f"{each} also listens on port {port}", self._moving(each))
-            elif each.site and each not in self._beside and self._shadows(each):
-                says = f"{name} takes the connections to {self.one.listen} from the site in {each}"
-                yield bad(TOPIC, says, self._moving(each))
+        for listener in self._others_on_port:
+            if not listener.site and overlap(listener.address, self._address):
+                yield bad(TOPIC, f"{listener} also listens on port {port}", self._conflict_fix(listener))
+            elif listener.site and listener not in self._sites_on_same_address and self._shadows(listener):
+                message = f"{name} takes the connections to {self.one.listen} from the site in {listener}"
+                yield bad(TOPIC, message, self._conflict_fix(listener))
         yield from self._name_conflicts()
         yield from self._default_conflicts()
-        for each in (each for each in self.listens if each.site and each.on(port) and not self._beside):
-            # The packages open 443 for virtual hosts; without one, nothing there speaks TLS.
-            if overlap(each.address, self._address) and (each.tls or port != 443):
-                yield bad(TOPIC, f"{name} takes port {port} from the main server ({each})", self._elsewhere(""))
-        for each in (*self.listeners, *self.listens):
-            if each.ports is None or (each in self._beside and any("${" in name for name in each.names)):
-                says = f"{each} takes its port or name from a variable that hsmctl cannot resolve"
-                yield unknown(TOPIC, says, "write the value into that file")
-        if self._is_held():
-            says = f"port {port} is in use, but not by anything in the configuration of {self.one.product}"
-            yield bad(TOPIC, says, f"ss -ltnp on {self.one.host} names the program; stop it, or {self._elsewhere('')}")
+        for listener in (
+            listen for listen in self.listens if listen.site and listen.on(port) and not self._sites_on_same_address
+        ):
+            # Packages open port 443 for virtual hosts, so a main server without TLS serves nothing there.
+            if overlap(listener.address, self._address) and (listener.tls or port != 443):
+                yield bad(
+                    TOPIC, f"{name} takes port {port} from the main server ({listener})", self._other_port_fix("")
+                )
+        for listener in (*self.listeners, *self.listens):
+            if listener.ports is None or (
+                listener in self._sites_on_same_address and any("${" in name for name in listener.names)
+            ):
+                message = f"{listener} takes its port or name from a variable that hsmctl cannot resolve"
+                yield unknown(TOPIC, message, "write the value into that file")
+        if self._is_port_used_by_other_program():
+            message = f"port {port} is in use, but not by anything in the configuration of {self.one.product}"
+            yield bad(
+                TOPIC, message, f"ss -ltnp on {self.one.host} names the program; stop it, or {self._other_port_fix('')}"
+            )
 
     def _shadows(self, other: Listener) -> bool:
-        """Whether the site is on a wider address. Servers choose the closest address first, and only then a name."""
+        """Return whether the integration's site would take connections from a site on a wider address or port range.
+
+        Servers choose the most specific address first, and only then look at the name.
+        """
         if other.address == self._address:
-            return not self._beside
+            return not self._sites_on_same_address
         wider = ANY6 if ":" in self._address and self.one.product is Product.NGINX else ANY
         if is_name(other.address):
             return self._address not in (ANY, ANY6) or "$" in other.address
-        return other.address == wider and not self._beside
+        return other.address == wider and not self._sites_on_same_address
 
     def _name_conflicts(self) -> Iterator[Finding]:
-        for each in self._beside:
-            for ours, theirs in ((ours, theirs) for ours in self.one.server_names for theirs in each.names):
-                if self._takes(ours, theirs, each):
-                    says = f"the site in {each} also serves {ours} on port {self._port}"
-                    yield bad(TOPIC, says if ours == theirs else f"{says}, as {printable(theirs)}", self._moving(each))
+        for site in self._sites_on_same_address:
+            for our_name, their_name in (
+                (our_name, their_name) for our_name in self.one.server_names for their_name in site.names
+            ):
+                if self._takes_name_from(our_name, their_name, site):
+                    message = f"the site in {site} also serves {our_name} on port {self._port}"
+                    yield bad(
+                        TOPIC,
+                        message if our_name == their_name else f"{message}, as {printable(their_name)}",
+                        self._conflict_fix(site),
+                    )
 
-    def _takes(self, ours: str, theirs: str, site: Listener) -> bool:
-        """NGINX prefers a name to a wildcard, and that to a regular expression. Apache takes the first match."""
-        if theirs.startswith("~"):
-            return "*" in ours or _may_match(theirs[1:], ours)
-        if fnmatchcase(ours, theirs) or "*" not in ours:
-            return fnmatchcase(ours, theirs)
+    def _takes_name_from(self, our_name: str, their_name: str, site: Listener) -> bool:
+        """Return whether our server name competes with a name of the other site for the same requests.
+
+        NGINX prefers an exact name to a wildcard, and a wildcard to a regular expression. Apache takes the first match.
+        """
+        if their_name.startswith("~"):
+            return "*" in our_name or _may_match(their_name[1:], our_name)
+        if fnmatchcase(our_name, their_name) or "*" not in our_name:
+            return fnmatchcase(our_name, their_name)
         if self.one.product is Product.NGINX:
-            return theirs.endswith("*")
-        return self._is_later(site) and (fnmatchcase(theirs, ours) or bool({"*", "?"} & set(theirs)))
+            return their_name.endswith("*")
+        return self._is_read_after_own_site(site) and (
+            fnmatchcase(their_name, our_name) or bool({"*", "?"} & set(their_name))
+        )
 
     def _default_conflicts(self) -> Iterator[Finding]:
-        default = self._default
+        """Yield a conflict if the port's default site lacks TLS, serves every name, or would stop being the default."""
+        default = self._default_site
         port = self._port
-        nginx = self.one.product is Product.NGINX
+        is_nginx = self.one.product is Product.NGINX
         if default is None:
             return
-        if not (any(each.tls for each in self._beside) if nginx else default.tls):
-            yield bad(TOPIC, f"the site in {default} uses port {port} without TLS", self._elsewhere(""))
-        elif not default.rejects and all(name in _PLACEHOLDERS for name in default.names):
-            says = f"the default site in {default} serves every name on port {port}, also {self.one.server_names[0]}"
-            names = "server_name" if nginx else "ServerName"
-            yield bad(TOPIC, says, f"if that site is for other names, give it its {names}; " + self._moving(default))
+        if not (any(site.tls for site in self._sites_on_same_address) if is_nginx else default.tls):
+            yield bad(TOPIC, f"the site in {default} uses port {port} without TLS", self._other_port_fix(""))
+        elif not default.rejects and all(name in _CATCH_ALL_NAMES for name in default.names):
+            message = f"the default site in {default} serves every name on port {port}, also {self.one.server_names[0]}"
+            name_directive = "server_name" if is_nginx else "ServerName"
+            yield bad(
+                TOPIC,
+                message,
+                f"if that site is for other names, give it its {name_directive}; " + self._conflict_fix(default),
+            )
         elif (
             not default.default
-            and (later := [each for each in self._beside if self._is_later(each)])
-            and all(each in later or each.conditional for each in self._beside)
+            and (later_sites := [site for site in self._sites_on_same_address if self._is_read_after_own_site(site)])
+            and all(site in later_sites or site.conditional for site in self._sites_on_same_address)
         ):
-            says = f"{self.one.name} replaces the site in {later[0]} as the default site of port {port}"
-            fix = f"have Apache read {printable(later[0].file)} before {site_path(self.one)}, by its name or Include"
-            fix = f"add default_server to the listen line in {later[0]}" if nginx else fix
-            yield bad(TOPIC, says, f"{fix}, and reload {self.one.unit}")
+            message = f"{self.one.name} replaces the site in {later_sites[0]} as the default site of port {port}"
+            fix = (
+                f"have Apache read {printable(later_sites[0].file)} "
+                f"before {site_path(self.one)}, by its name or Include"
+            )
+            fix = f"add default_server to the listen line in {later_sites[0]}" if is_nginx else fix
+            yield bad(TOPIC, message, f"{fix}, and reload {self.one.unit}")
 
-    def _is_held(self) -> bool:
-        """Whether a socket is open that no line explains. HAProxy would share it, and other servers would not start."""
+    def _is_port_used_by_other_program(self) -> bool:
+        """Return whether the port has an open socket that the server's configuration does not explain.
+
+        HAProxy would share the port with that program, and the other servers would not start.
+        """
         explained = self.wrote or (self.installed and self.installed.port == self.one.port)
-        if explained or self._others or any(each.on(self._port) for each in self.listens):
+        if explained or self._others_on_port or any(listen.on(self._port) for listen in self.listens):
             return False
         return any(port == self._port and overlap(address, self._address) for address, port in self.sockets)
 
-    def _elsewhere(self, address: str) -> str:
-        taken = {port for _, port in self.sockets}
-        lines = (*self.listeners, *self.listens)
-        used = [each for each in lines if each.ports != EVERY_PORT]
-        free = next(port for port in count(8443) if port not in taken and not any(each.on(port) for each in used))
-        listen = f"{address}{free}"
+    def _other_port_fix(self, address_prefix: str) -> str:
+        """Return the advice to move the integration's site to the first free port from 8443.
+
+        Args:
+            address_prefix: The address to suggest, with its colon; empty for all addresses.
+        """
+        open_ports = {port for _, port in self.sockets}
+        all_listeners = (*self.listeners, *self.listens)
+        with_specific_ports = [listener for listener in all_listeners if listener.ports != EVERY_PORT]
+        free_port = next(
+            port
+            for port in count(8443)
+            if port not in open_ports and not any(listener.on(port) for listener in with_specific_ports)
+        )
+        listen = f"{address_prefix}{free_port}"
         if self.installed:
             return "run " + self.one.command("apply").changed(options={"--listen": listen})
         return f"repeat the command with --listen {shell_word(listen)}"
 
-    def _moving(self, other: Listener) -> str:
-        """How the other site gets the keys, while the site of hsmctl stays out of its way."""
-        one = self.one
+    def _conflict_fix(self, other: Listener) -> str:
+        """Return the advice to move hsmctl's site aside and, if possible, give the other site the HSM key."""
+        integration = self.one
         file = printable(other.file)
-        if one.product is Product.NGINX and other.site and other.tls:
-            lines = "ssl_certificate, ssl_certificate_key, ssl_protocols and ssl_ciphers"
-            edit = f"replace {lines} in {file} by 'include {one.path('tls.conf')};' and reload {one.unit}"
-        elif one.product is Product.APACHE and other.tls:
-            lines = "SSLCertificateFile, SSLCertificateKeyFile and SSLCertificateChainFile"
-            edit = f"replace {lines} in {file} by 'Include {one.path('tls.conf')}' and reload {one.unit}"
-        elif one.product is Product.HAPROXY:
-            certificates = " ".join(f"crt {key_source(one, key)}" for key in one.keys)
-            edit = f"write 'ssl {certificates}' into its bind line in {file} and reload {one.unit}"
-        elif one.product is Product.TOMCAT:
-            edit = f"give its connector in {file} the TLS settings of hsmctl's and restart {one.unit}"
+        if integration.product is Product.NGINX and other.site and other.tls:
+            directives = "ssl_certificate, ssl_certificate_key, ssl_protocols and ssl_ciphers"
+            edit = (
+                f"replace {directives} in {file} by 'include {integration.path('tls.conf')};' "
+                f"and reload {integration.unit}"
+            )
+        elif integration.product is Product.APACHE and other.tls:
+            directives = "SSLCertificateFile, SSLCertificateKeyFile and SSLCertificateChainFile"
+            edit = (
+                f"replace {directives} in {file} by 'Include {integration.path('tls.conf')}' "
+                f"and reload {integration.unit}"
+            )
+        elif integration.product is Product.HAPROXY:
+            certificates = " ".join(f"crt {key_source(integration, key)}" for key in integration.keys)
+            edit = f"write 'ssl {certificates}' into its bind line in {file} and reload {integration.unit}"
+        elif integration.product is Product.TOMCAT:
+            edit = f"give its connector in {file} the TLS settings of hsmctl's and restart {integration.unit}"
         else:
-            return self._elsewhere("")
-        return "to give that site the HSM key, " + self._elsewhere("127.0.0.1:") + f", then {edit}"
+            return self._other_port_fix("")
+        return "to give that site the HSM key, " + self._other_port_fix("127.0.0.1:") + f", then {edit}"
 
 
 def _may_match(expression: str, name: str) -> bool:
-    """An expression of PCRE that Python does not understand counts as a match."""
+    """Return whether a PCRE expression may match the name; one that Python cannot interpret counts as a match."""
     try:
         return "[:" in expression or bool(re.search(re.sub(r"\(\?<(?=\w)", "(?P<", expression), name, re.IGNORECASE))
     except re.error:

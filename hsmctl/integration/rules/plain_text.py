@@ -1,4 +1,8 @@
-"""Values from the context that end up in files on the host. Each stays text there, or is refused."""
+"""Escapes and validates values from hsmctl's configuration that are written into files on a client host.
+
+`integration apply` writes the path of a PKCS#11 module and a token's environment variables into files that the shell,
+systemd, OpenSSL or Java read. Each value is either escaped so that it is read as literal text, or refused.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +13,21 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import brief, printable
 from hsmctl.integration.rules.integration import HsmLibrary, Integration
 
-_SPECIAL = {HsmLibrary.SUNPKCS11: r'["\\$]', HsmLibrary.CLOUDHSM_JCE: r"[^\w/.+@-]"}
-"""The characters of a path for which the files of a library have no escape."""
+_UNESCAPABLE_CHARACTERS = {HsmLibrary.SUNPKCS11: r'["\\$]', HsmLibrary.CLOUDHSM_JCE: r"[^\w/.+@-]"}
+"""For each library, the characters of a path that its configuration files cannot escape."""
 _ASSIGNMENT = re.compile(r'^(\w+)="((?:\\.|[^"\\])*)"$', re.MULTILINE)
 
 
-def check_text(one: Integration, values: Mapping[str, str]) -> None:
-    """Raise UsageError if a file would not read the module's path or a variable of the token as it is meant."""
-    special = re.search(_SPECIAL.get(one.library, r"\0"), one.module)
-    if special or not one.module.isprintable():
-        why = f"the files of {one.library} cannot hold a character of this path"
-        raise UsageError(f"module '{printable(one.module)}'", why, "name a link with a plain path: --module PATH")
+def check_text(integration: Integration, values: Mapping[str, str]) -> None:
+    """Raise UsageError if the module's path or one of the token's variables cannot be written as literal text."""
+    special = re.search(_UNESCAPABLE_CHARACTERS.get(integration.library, r"\0"), integration.module)
+    if special or not integration.module.isprintable():
+        why = f"the files of {integration.library} cannot hold a character of this path"
+        raise UsageError(
+            f"module '{printable(integration.module)}'", why, "name a link with a plain path: --module PATH"
+        )
     for name, value in values.items():
-        what = f"variable '{brief(printable(name))}' of the token {one.token}"
+        what = f"variable '{brief(printable(name))}' of the token {integration.token}"
         hint = "correct its environment"
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
             raise UsageError(what, "a name can have only letters, digits and underscores", hint)
@@ -30,15 +36,15 @@ def check_text(one: Integration, values: Mapping[str, str]) -> None:
 
 
 def assignment(name: str, value: str) -> str:
-    """A line of an environment file that the shell and systemd read alike."""
+    """Return a line for an environment file, quoted so that the shell and systemd read the same value."""
     return f'{name}="' + re.sub(r'([\\"$`])', r"\\\1", value) + '"'
 
 
 def assigned(text: str) -> dict[str, str]:
-    """The variables in a file of such lines."""
+    """Parse the variables in an environment file whose lines `format_assignment` wrote."""
     return {name: re.sub(r"\\(.)", r"\1", value) for name, value in _ASSIGNMENT.findall(text)}
 
 
 def openssl_value(value: str) -> str:
-    """A value in openssl.cnf, in which nothing is a variable, a comment or a quotation."""
+    """Escape a value for openssl.cnf, so that no part of it is read as a variable, a comment or a quotation."""
     return re.sub(r"""([\\$#"'`])""", r"\\\1", value) + ('""' if value.endswith((" ", "\\")) else "")

@@ -1,4 +1,9 @@
-"""The steps that change a host, and the values that every step of an integration carries."""
+"""Plans the steps that change an integration's host, and defines the inputs that every step carries.
+
+An integration is a server or program on a client host that uses keys on an HSM; its settings as JSON are its record.
+`plans.py` puts the steps from `host_steps` into a plan. Each step carries the whole `IntegrationChange` as strings, so
+that another process can resume the operation from the journal.
+"""
 
 from __future__ import annotations
 
@@ -31,12 +36,12 @@ class IntegrationAction(StrEnum):
     DISCARD_SAVED = "discard-saved"
 
 
-_READ_AT_START = ("pin", "environment", "openssl.cnf")
+_FILES_READ_ONLY_AT_START = ("pin", "environment", "openssl.cnf")
 
 
 @dataclass(frozen=True, kw_only=True)
 class _ChangeInputs(Inputs):
-    """Of every step: two records, and flags that are `yes` or empty."""
+    """The stored form of an `IntegrationChange`: the two records as JSON, and flags that are `yes` or empty."""
 
     integration: str
     before: str
@@ -47,26 +52,28 @@ class _ChangeInputs(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class RestartInputs(Inputs):
-    """Of the step that restarts the service."""
+    """The stored inputs of the step that restarts the service."""
 
     verb: str
-    """restart, reload or stop."""
+    """What to do with the service: restart, reload or stop."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IntegrationChange:
-    """An integration that is made, changed or removed."""
+    """The creation, update or removal of an integration."""
 
     integration: Integration
+    """The new settings or, for a removal, those that are removed."""
     before: Integration | None = None
+    """The settings that the host had when the plan was made; None for a new integration."""
     removes: bool = False
     running: bool = False
-    """Whether its service was running."""
+    """Whether the service was running when the plan was made."""
     password_file: str = ""
 
     @classmethod
     def of(cls, step: Step, found: Mapping[str, str]) -> IntegrationChange:
-        """The change that a step belongs to, with the certificates that earlier steps made."""
+        """Rebuild the change from a step's inputs, with the certificates that earlier steps have issued."""
         inputs = _ChangeInputs.of(step.inputs)
         planned = parse_record(inputs.integration)
         keys = (replace(key, certificate=found.get(f"{key.kind}.crt", key.certificate)) for key in planned.keys)
@@ -79,7 +86,7 @@ class IntegrationChange:
         )
 
     def carried_by(self, step: Step) -> Step:
-        """The step with the inputs that `of` reads."""
+        """Return the step with this change added to its inputs, from which `of` reads it back."""
         inputs = _ChangeInputs(
             integration=record_of(self.integration),
             before=record_of(self.before) if self.before else "",
@@ -91,36 +98,37 @@ class IntegrationChange:
 
     @property
     def after(self) -> Integration | None:
-        """What the host has afterwards."""
+        """The settings that the host has after the change; None for a removal."""
         return None if self.removes else self.integration
 
     @property
     def paths(self) -> list[str]:
-        """Every file that can change."""
+        """The path of every file that the change can write or delete."""
         return paths_of(self.before, self.after)
 
     @property
     def saved(self) -> str:
-        """The folder with the copies of these files."""
+        """The folder on the host that holds the backup of those files during the change."""
         return f"{FOLDER}/.{self.integration.name}.before"
 
     @property
     def tests(self) -> list[HostCommand]:
-        """The tests of the changed configuration."""
+        """The commands that test the changed configuration."""
         return list((bare_tests if self.removes else configuration_tests)(self.integration))
 
 
 def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceState) -> Iterator[Step]:
-    """Save, write, test, restart and check."""
-    one = change.integration
+    """Yield the steps on the host: back up, write, test, restart, check the handshake, and delete the backup."""
+    integration = change.integration
     yield Step(action=IntegrationAction.SAVE_FILES, says="back up the current files, to restore them if a test fails")
-    if one.lab_folder and not change.removes:
+    if integration.lab_folder and not change.removes:
         yield Step(
-            action=IntegrationAction.COPY_LAB_KEYS, says=f"give {one.user} a copy of the lab's keys in {one.lab_folder}"
+            action=IntegrationAction.COPY_LAB_KEYS,
+            says=f"give {integration.user} a copy of the lab's keys in {integration.lab_folder}",
         )
     yield Step(
         action=IntegrationAction.WRITE_FILES,
-        says=_writing(one, files),
+        says=_describe_writes(integration, files),
         effect=Effect.DESTROY if change.removes else Effect.CHANGE,
         undone_by="integration apply" if change.removes else "",
     )
@@ -130,41 +138,50 @@ def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceSt
             action=IntegrationAction.TEST_SERVICE, says=f"test the configuration with {tests}", effect=Effect.WAIT
         )
     if service.known:
-        verb = _verb(change, files, service)
-        says = f"{verb} {one.unit}"
+        verb = _choose_service_verb(change, files, service)
+        says = f"{verb} {integration.unit}"
         if not change.running:
-            says = f"leave {one.unit} stopped" if change.removes else f"start {one.unit}"
+            says = f"leave {integration.unit} stopped" if change.removes else f"start {integration.unit}"
         yield Step(action=IntegrationAction.RESTART_SERVICE, says=says, inputs=RestartInputs(verb=verb).stored())
-    if one.product in SERVERS and not change.removes:
-        says = f"check that port {one.port} completes a TLS handshake with each key"
+    if integration.product in SERVERS and not change.removes:
+        says = f"check that port {integration.port} completes a TLS handshake with each key"
         yield Step(action=IntegrationAction.CHECK_SERVICE, says=says, effect=Effect.WAIT)
-    also = f" and {one.lab_folder}" if change.removes and one.lab_folder else ""
-    yield Step(action=IntegrationAction.DISCARD_SAVED, says=f"delete the saved files{also}")
+    lab_folder_note = f" and {integration.lab_folder}" if change.removes and integration.lab_folder else ""
+    yield Step(action=IntegrationAction.DISCARD_SAVED, says=f"delete the saved files{lab_folder_note}")
 
 
-def _writing(integration: Integration, files: FileChanges) -> str:
-    told = []
-    for verb, wanted in (("write", True), ("delete", False)):
-        paths = [path for path, change in files.items() if bool(change) is wanted]
-        named = [path for path in paths if not path.startswith(f"{integration.path()}/")]
-        if own := len(paths) - len(named):
-            named.append(f"{counted(own, 'file')} in {integration.path()}")
-        told += [f"{verb} {', '.join(named)}"] if named else []
-    return "; ".join(told)
+def _describe_writes(integration: Integration, files: FileChanges) -> str:
+    """Describe the files that are written and deleted; those in the integration's folder are only counted."""
+    phrases = []
+    for verb, is_write in (("write", True), ("delete", False)):
+        paths = [path for path, change in files.items() if bool(change) is is_write]
+        descriptions = [path for path in paths if not path.startswith(f"{integration.path()}/")]
+        if count_in_folder := len(paths) - len(descriptions):
+            descriptions.append(f"{counted(count_in_folder, 'file')} in {integration.path()}")
+        phrases += [f"{verb} {', '.join(descriptions)}"] if descriptions else []
+    return "; ".join(phrases)
 
 
-def _verb(change: IntegrationChange, files: FileChanges, service: ServiceState) -> str:
-    """A reload keeps connections, but also the environment, the login, and the keys that the library has listed."""
-    one = change.integration
+def _choose_service_verb(change: IntegrationChange, files: FileChanges, service: ServiceState) -> str:
+    """Choose whether the service is reloaded, restarted or stopped.
+
+    A reload keeps connections, but also the old environment, login and the library's list of keys, so it is chosen only
+    if none of those changes. A removal stops a service that was not running, or that hsmctl started and is not enabled
+    at boot.
+    """
+    integration = change.integration
     before = change.before
     if change.removes:
-        return "restart" if change.running and (service.enabled or not one.started) else "stop"
-    reloads = (
-        one.product in OPENSSL_SERVERS
+        return "restart" if change.running and (service.enabled or not integration.started) else "stop"
+    reload_suffices = (
+        integration.product in OPENSSL_SERVERS
         and before is not None
-        and (before.listen, {key.identity for key in before.keys}) == (one.listen, {key.identity for key in one.keys})
-        and any(each.has_module for each in service.processes)
-        and all(path.startswith(f"{one.path()}/") or f"/zz-hsmctl-{one.name}." in path for path in files)
-        and not any(one.path(name) in files for name in _READ_AT_START)
+        and (before.listen, {key.identity for key in before.keys})
+        == (integration.listen, {key.identity for key in integration.keys})
+        and any(process.has_module for process in service.processes)
+        and all(
+            path.startswith(f"{integration.path()}/") or f"/zz-hsmctl-{integration.name}." in path for path in files
+        )
+        and not any(integration.path(name) in files for name in _FILES_READ_ONLY_AT_START)
     )
-    return "reload" if reloads else "restart"
+    return "reload" if reload_suffices else "restart"

@@ -1,4 +1,9 @@
-"""The configuration of NGINX, Apache httpd and HAProxy (user guide, third-offload-linux-openssl)."""
+"""Generates the configuration with which NGINX, Apache httpd or HAProxy serves a TLS site with HSM keys.
+
+`files.py` calls `server_parts` with the site's settings, an `Integration`, and `integration apply` writes the result on
+the host. An `OwnFile` is a whole file, and a `MarkedBlock` is inserted into the server's main configuration file. The
+set-up follows the CloudHSM user guide, page third-offload-linux-openssl.
+"""
 
 from __future__ import annotations
 
@@ -13,29 +18,38 @@ from hsmctl.integration.rules.openssl import key_source
 CHROOT = r"[ \t]*chroot[ \t]"
 _TOPIC = "configuration"
 _CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
-"""With these the key only signs. Key exchange with RSA would need a key that also decrypts."""
+"""Cipher suites in which the key only signs. RSA key exchange would need a key that can also decrypt."""
 
 
 def server_parts(integration: Integration, variables: Sequence[str]) -> Iterator[FilePart]:
-    """A site that uses the keys; `variables` are the names in the service's environment."""
+    """Yield the files and blocks that configure the site.
+
+    Args:
+        variables: The names of the service's environment variables.
+    """
     if integration.product is Product.NGINX:
         yield _tls_file(integration, _nginx_tls(integration))
-        yield _nginx_main(integration, variables)
+        yield _nginx_main_block(integration, variables)
         yield _site_file(integration, _nginx_site(integration))
     elif integration.product is Product.APACHE:
         yield _tls_file(integration, _apache_tls(integration))
-        yield _site_file(integration, lines(*_apache_server(integration)) + _apache_site(integration))
+        yield _site_file(integration, lines(*_apache_global_lines(integration)) + _apache_site(integration))
     else:
-        yield MarkedBlock(path=main_file(integration), topic=_TOPIC, content=_haproxy(integration), disables=CHROOT)
+        yield MarkedBlock(
+            path=main_file(integration), topic=_TOPIC, content=_haproxy_sections(integration), disables=CHROOT
+        )
 
 
 def _tls_file(integration: Integration, settings: Iterator[str]) -> OwnFile:
-    """The lines for the keys, in a file that the operator's own sites can include too."""
+    """Return tls.conf, which has the key settings so that the operator's own sites can include them too."""
     return OwnFile(path=integration.path("tls.conf"), topic=_TOPIC, content=lines(*settings))
 
 
 def site_path(integration: Integration) -> str:
-    """The file with the site. It is read last: Red Hat's ssl.conf sets SSLCryptoDevice too, and the last one counts."""
+    """Return the path of the file that defines the site.
+
+    Its name sorts last, because Red Hat's ssl.conf sets SSLCryptoDevice too, and the last setting wins.
+    """
     return f"{integration.home}/{layout_of(integration).sites}/zz-hsmctl-{integration.name}.conf"
 
 
@@ -44,12 +58,15 @@ def _site_file(integration: Integration, content: str) -> OwnFile:
     return OwnFile(path=site_path(integration), topic=_TOPIC, content=f"{note}\n{content}", mark=note)
 
 
-def _section(head: str, *body: str, end: str = "") -> str:
+def _format_section(head: str, *body: str, end: str = "") -> str:
     return lines(head) + indent(lines(*body), "    ") + lines(end)
 
 
-def _nginx_main(integration: Integration, variables: Sequence[str]) -> MarkedBlock:
-    """NGINX removes every variable from its workers that `env` does not name."""
+def _nginx_main_block(integration: Integration, variables: Sequence[str]) -> MarkedBlock:
+    """Return the block for the top of nginx.conf: the engine, and an `env` line for each variable.
+
+    NGINX removes from its workers every variable that no `env` line names.
+    """
     engine = ENGINES.get(integration.library, "")
     content = lines(engine and f"ssl_engine {engine};", *(f"env {name};" for name in variables))
     return MarkedBlock(path=main_file(integration), topic=_TOPIC, content=content, before=TOP)
@@ -71,7 +88,7 @@ def _nginx_site(integration: Integration) -> str:
         "proxy_set_header X-Forwarded-Proto https;",
         f"location / {{ proxy_pass http://{integration.upstream}; }}",
     )
-    return _section(
+    return _format_section(
         "server {",
         f"listen {integration.listen} ssl;",
         f"server_name {' '.join(integration.server_names)};",
@@ -90,20 +107,27 @@ def _apache_tls(integration: Integration) -> Iterator[str]:
     yield f"SSLCipherSuite {_CIPHERS}"
 
 
-def _apache_server(integration: Integration) -> Iterator[str]:
-    """Modules and port. With mod_ssl enabled the package listens on 443, and a second Listen is an error."""
+def _apache_global_lines(integration: Integration) -> Iterator[str]:
+    """Yield the lines outside the virtual host, which open the port and load the modules.
+
+    With mod_ssl enabled the package already listens on port 443, and a second `Listen` for it is an error.
+    """
     listen = f"Listen {integration.listen} https"
     if not integration.shares_port:
-        yield _unless_loaded("ssl", listen) if integration.port == "443" and not integration.opens_port else listen
+        yield (
+            _wrap_unless_module_loaded("ssl", listen)
+            if integration.port == "443" and not integration.opens_port
+            else listen
+        )
     folder = "modules" if integration.home == "/etc/httpd" else "/usr/lib/apache2/modules"
     for module in ("ssl", "proxy", "proxy_http", "headers") if integration.upstream else ("ssl", "alias"):
-        yield _unless_loaded(module, f"LoadModule {module}_module {folder}/mod_{module}.so")
+        yield _wrap_unless_module_loaded(module, f"LoadModule {module}_module {folder}/mod_{module}.so")
     if integration.library is HsmLibrary.CLOUDHSM_ENGINE:
         yield "SSLCryptoDevice cloudhsm"
 
 
-def _unless_loaded(module: str, line: str) -> str:
-    return _section(f"<IfModule !{module}_module>", line, end="</IfModule>").rstrip()
+def _wrap_unless_module_loaded(module: str, line: str) -> str:
+    return _format_section(f"<IfModule !{module}_module>", line, end="</IfModule>").rstrip()
 
 
 def _apache_site(integration: Integration) -> str:
@@ -113,7 +137,7 @@ def _apache_site(integration: Integration) -> str:
         f"ProxyPass / http://{integration.upstream}/",
         f"ProxyPassReverse / http://{integration.upstream}/",
     )
-    return _section(
+    return _format_section(
         f"<VirtualHost {integration.address or '*'}:{integration.port}>",
         f"ServerName {plain_name(integration)}",
         f"ServerAlias {' '.join(integration.server_names)}",
@@ -123,15 +147,15 @@ def _apache_site(integration: Integration) -> str:
     )
 
 
-def _haproxy(integration: Integration) -> str:
-    providers = _section("global", "ssl-provider default", "ssl-provider cloudhsm")
+def _haproxy_sections(integration: Integration) -> str:
+    providers = _format_section("global", "ssl-provider default", "ssl-provider cloudhsm")
     certificates = " ".join(f"crt {key_source(integration, key)}" for key in integration.keys)
     proxy = (
         "option forwardfor",
         "http-request set-header X-Forwarded-Proto https",
         f"server upstream {integration.upstream}",
     )
-    return (providers if integration.library is HsmLibrary.CLOUDHSM_PROVIDER else "") + _section(
+    return (providers if integration.library is HsmLibrary.CLOUDHSM_PROVIDER else "") + _format_section(
         f"listen hsmctl-{integration.name}",
         "mode http",
         f"bind {integration.address}:{integration.port} ssl ssl-min-ver TLSv1.2 ciphers {_CIPHERS} {certificates}",
@@ -140,5 +164,5 @@ def _haproxy(integration: Integration) -> str:
 
 
 def plain_name(integration: Integration) -> str:
-    """A name of the site without a wildcard."""
+    """Return the site's first name, with a wildcard replaced by `hsmctl` so that a client can request it."""
     return next(iter(integration.server_names), "localhost").replace("*", "hsmctl")
