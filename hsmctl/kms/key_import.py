@@ -1,4 +1,8 @@
-"""Imports a key of a token into KMS. The token wraps it with the public key of KMS; hsmctl never has its value.
+"""Imports a key from an HSM or another PKCS#11 token into AWS KMS, for `kms key import`.
+
+The token wraps the key with a public key from KMS, so hsmctl never sees its value. `KmsImport` builds the plan, and
+provides the runners that perform its steps once the operator has confirmed. A `Replica` is the token, or the single
+HSM, on which the key is read.
 
 A secret key is wrapped with RSA-OAEP. A private key is too long for that: it is wrapped with a temporary AES key, and
 that key with RSA-OAEP, which is the format that KMS calls RSA_AES_KEY_WRAP.
@@ -40,155 +44,188 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash
 from hsmctl.token.token_opener import find_one
 
-_WRAPS_ONLY: Mapping[str, Value] = {"class": 2, "key_type": 0, "wrap": True, "encrypt": False, "verify": False}
+_WRAPPING_KEY_TEMPLATE: Mapping[str, Value] = {
+    "class": 2,
+    "key_type": 0,
+    "wrap": True,
+    "encrypt": False,
+    "verify": False,
+}
+"""The PKCS#11 template of an RSA (key type 0) public key (class 2) that can only wrap."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ImportSource:
-    """A key on its token."""
+    """The key to import, and what planning has read from its token."""
 
     replica: Replica
     key: Key
     hash: str
     """The hash for RSA-OAEP that the token supports."""
     public: bytes
-    """The public key, DER; empty if the token shows none."""
+    """The public key as DER; empty for a secret key, or if the token does not provide it."""
     token: Mapping[str, str]
-    """The inputs by which a step finds the token again."""
+    """The step inputs with which a later run finds the same token again."""
 
     @property
     def algorithm(self) -> str:
-        """The WrappingAlgorithm."""
+        """The WrappingAlgorithm that KMS must be asked for."""
         secret = self.key.identity.object_class is ObjectClass.SECRET
         return f"{'RSAES_OAEP' if secret else 'RSA_AES_KEY_WRAP'}_SHA_{self.hash.removeprefix('sha')}"
 
 
 @dataclass(frozen=True, kw_only=True)
 class ImportInputs(KmsKeyInputs):
-    """How and where a key is wrapped; the key and its token have inputs of their own beside these."""
+    """The stored inputs of the import step. The source key and its token add further inputs of their own."""
 
     algorithm: str
     hash: str
     expires: str
-    """ISO 8601; empty for never."""
+    """When KMS deletes the material, in ISO 8601; empty for never."""
     on: str
+    """The name of the token that holds the key."""
     realm: str
     """The id of the token's cluster; empty if it has none. Journals store it under this name."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class PublicKeyInputs(KmsKeyInputs):
-    """The public key that KMS must have."""
+    """The stored inputs of the step that checks the public key in KMS after the import."""
 
     public: str
-    """DER in hex."""
+    """The expected public key, as DER in hex."""
 
 
 class KmsImport(Service):
-    """Plans and runs imports."""
+    """Plans the import of a key into KMS, and runs its steps."""
 
     def source(self, replicas: Sequence[Replica], name: KeyName, seconds: float) -> ImportSource:
-        """The secret or private key of this name; raises Conflict if there is none that KMS can import."""
+        """Find the secret or private key with this name; raise Conflict if there is none that KMS can import.
 
-        def look(replica: Replica, token: Token) -> ImportSource:
+        Args:
+            seconds: The time limit for reading the token.
+        """
+
+        def read_source(replica: Replica, token: Token) -> ImportSource:
             key = find_one(token, name, (ObjectClass.SECRET, ObjectClass.PRIVATE), replica.name)
             key_spec(key)
             hash_name = oaep_hash(token.objects.describe())
-            public = self._public(token, key)
-            inputs = self._planned.inputs(replica, token)
+            public = self._read_public_key(token, key)
+            inputs = self._planned_tokens.inputs(replica, token)
             return ImportSource(replica=replica, key=key, hash=hash_name, public=public, token=inputs)
 
-        return self.connection.token_opener.look(replicas, seconds, look)
+        return self.connection.token_opener.look(replicas, seconds, read_source)
 
     def into_new(self, source: ImportSource, new: NewKmsKey, purpose: str | None, expires: datetime | None) -> Plan:
-        """Create a KMS key and import the key into it."""
+        """Plan to create a KMS key and to import the source key into it.
+
+        Args:
+            purpose: The value of `--for`, such as `sign`; None to derive it from the key's attributes.
+            expires: When KMS deletes the material; None for never.
+        """
         key = source.key
         replica = source.replica
         description = new.description or f"{key.identity} of {replica.cluster_id or replica.name}"
         new = replace(new, spec=key_spec(key), usage=key_usage(key, purpose), description=description)
         steps = (*self.use(KmsKeys).creation_steps(new), *_import_steps(source, expires, None))
-        return self._plan(source, new.alias or "a new KMS key", "kms-import", steps, expires)
+        return self._build_plan(source, new.alias or "a new KMS key", "kms-import", steps, expires)
 
     def into(self, source: ImportSource, target: KmsKey, expires: datetime | None) -> Plan:
-        """Import the key into an existing KMS key. If that had material before, KMS accepts only the same again.
+        """Plan to import the source key into an existing KMS key.
 
-        Raises:
-            Conflict: origin, type or state of the KMS key do not allow it.
+        If that key has had material before, KMS accepts only the same material again. Raises Conflict if the origin,
+        type or state of the KMS key does not allow the import.
         """
         if (target.origin, target.spec) != (KmsOrigin.IMPORTED, key_spec(source.key)):
             why = f"it is {target.spec} with origin {target.origin}, not {key_spec(source.key)} with origin EXTERNAL"
             raise Conflict(f"cannot import into {target.name}", why, "omit --into to create a KMS key")
         check_state(target, "import into", KmsKeyState.PENDING_IMPORT, KmsKeyState.ENABLED)
         steps = _import_steps(source, expires, target.arn)
-        return self._plan(source, target.name, target.key_id, steps, expires)
+        return self._build_plan(source, target.name, target.key_id, steps, expires)
 
     def runners(self) -> Mapping[str, Runner]:
-        """The runner of each action; KMS accepts the same material again."""
+        """Return the runner of each action. An interrupted import is repeated, as KMS accepts the same material."""
         return {
-            KmsAction.IMPORT_KMS_KEY: Runner(self._import, repeat, uses=token_uses),
-            KmsAction.CHECK_KMS_KEY: Runner(self._check),
+            KmsAction.IMPORT_KMS_KEY: Runner(self._run_import, repeat, uses=token_uses),
+            KmsAction.CHECK_KMS_KEY: Runner(self._verify_public_key),
         }
 
     @property
-    def _planned(self) -> PlannedTokens:
+    def _planned_tokens(self) -> PlannedTokens:
         return self.use(PlannedTokens)
 
-    def _plan(
-        self, source: ImportSource, name: str, subject: str, steps: tuple[Step, ...], expires: datetime | None
+    def _build_plan(
+        self, source: ImportSource, target_name: str, subject: str, steps: tuple[Step, ...], expires: datetime | None
     ) -> Plan:
+        """Assemble the plan, with the precondition that the key can be wrapped.
+
+        Args:
+            target_name: The KMS key as the plan's title names it.
+            subject: What the operation is about, in place of a cluster.
+        """
         key = source.key
         check_expiry(expires, self.clock.now())
-        title = f"import {key.identity} into {name}"
+        title = f"import {key.identity} into {target_name}"
         warnings = tuple(_warnings(key, expires))
         return self.connection.plan(
             "kms", title, None, steps, (can_be_wrapped(key),), subject=subject, warnings=warnings
         )
 
-    def _public(self, token: Token, key: Key) -> bytes:
-        """An RSA private key shows its public key; for EC it is the only public key that is joined to it."""
+    def _read_public_key(self, token: Token, key: Key) -> bytes:
+        """Return the public half of a private key as DER; empty if there is none or it is ambiguous.
+
+        An RSA private key carries its public numbers. An EC key needs exactly one matching public key object.
+        """
         from hsmctl.key.io.key_files import KeyFormats
 
-        halves = pair_of(token, key).public if key.key_type == "EC" else ()
-        shows = (key,) if key.key_type == "RSA" else halves
-        if len(shows) == 1:
-            return KeyFormats().public(shows[0], token.objects.values(shows[0]), "der")
+        public_keys = pair_of(token, key).public if key.key_type == "EC" else ()
+        candidates = (key,) if key.key_type == "RSA" else public_keys
+        if len(candidates) == 1:
+            return KeyFormats().public(candidates[0], token.objects.values(candidates[0]), "der")
         return b""
 
-    def _import(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        key_id = key_id_of(step, found)
+    def _run_import(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Get a wrapping key from KMS, wrap the key on its token, upload it, and note its source in the journal."""
+        key_id = key_id_of(step, earlier_results)
         inputs = ImportInputs.of(step.inputs)
         key = key_of_inputs(step.inputs)
         kms = self.use(AwsKmsKeys)
         when_visible = self.use(KmsKeys).when_visible
-        parameters = yield from when_visible(partial(kms.import_parameters, algorithm=inputs.algorithm), step, found)
+        parameters = yield from when_visible(
+            partial(kms.import_parameters, algorithm=inputs.algorithm), step, earlier_results
+        )
         yield f"wrapping the key on {inputs.on}"
-        with self._planned.opened(step.inputs, inputs.realm, seconds_left()) as (at, token):
-            wrapped = self._wrapped(at, token, _unchanged(token, key), parameters, inputs.hash)
+        with self._planned_tokens.opened(step.inputs, inputs.realm, seconds_left()) as (replica, token):
+            wrapped = self._wrap_key(replica, token, _find_planned_key(token, key), parameters, inputs.hash)
         expires = datetime.fromisoformat(inputs.expires) if inputs.expires else None
         send = partial(kms.import_material, token=parameters.token, wrapped=wrapped, expires=expires)
-        yield from when_visible(send, step, found)
+        yield from when_visible(send, step, earlier_results)
         self.journal.append(
             IMPORT_RECORD, {**key_inputs(key), KEY_ID: key_id.rpartition("/")[2], "source_cluster": inputs.realm}
         )
         return {"expires": instant(expires) if expires else "never"}
 
-    def _wrapped(self, at: Replica, token: Token, key: Key, kms: ImportParameters, hash_name: str) -> bytes:
-        """The wrapped key; the temporary keys on the token are deleted, also after an interrupted run."""
+    def _wrap_key(
+        self, replica: Replica, token: Token, key: Key, parameters: ImportParameters, hash_name: str
+    ) -> bytes:
+        """Wrap the key for KMS. The temporary keys on the token are deleted, as are those of an interrupted run."""
         transport = self.use(TransportKeys)
         oaep = Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)
-        transport.delete_leftovers(at, token)
-        with transport.temporary(at, token) as name:
-            numbers = {"modulus": kms.modulus, "public_exponent": kms.exponent}
-            public = token.objects.create({**_WRAPS_ONLY, **numbers, "label": name.label, "id": name.key_id})
+        transport.delete_leftovers(replica, token)
+        with transport.temporary(replica, token) as name:
+            numbers = {"modulus": parameters.modulus, "public_exponent": parameters.exponent}
+            wrapping_key = token.objects.create(
+                {**_WRAPPING_KEY_TEMPLATE, **numbers, "label": name.label, "id": name.key_id}
+            )
             if key.identity.object_class is ObjectClass.SECRET:
-                return token.uses.wrap(public, key, oaep).data
-            between = transport.create_aes_key(token, name)
-            padded = aes_key_wrap(token.objects.describe())
-            return token.uses.wrap(public, between, oaep).data + token.uses.wrap(between, key, padded).data
+                return token.uses.wrap(wrapping_key, key, oaep).data
+            aes_key = transport.create_aes_key(token, name)
+            aes_mechanism = aes_key_wrap(token.objects.describe())
+            return token.uses.wrap(wrapping_key, aes_key, oaep).data + token.uses.wrap(aes_key, key, aes_mechanism).data
 
-    def _check(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        key_id = key_id_of(step, found)
-        public = yield from self.use(KmsKeys).when_visible(self.use(AwsKmsKeys).public_key, step, found)
+    def _verify_public_key(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        key_id = key_id_of(step, earlier_results)
+        public = yield from self.use(KmsKeys).when_visible(self.use(AwsKmsKeys).public_key, step, earlier_results)
         if public.hex() != PublicKeyInputs.of(step.inputs).public:
             why = "its public key differs from the one in the source with the same label and id"
             raise OperationFailed(
@@ -200,29 +237,34 @@ class KmsImport(Service):
 
 
 def _import_steps(source: ImportSource, expires: datetime | None, key_id: str | None) -> tuple[Step, ...]:
-    at = source.replica
-    how = ImportInputs(
+    """Return the steps that import the key, wait until it is enabled, and compare its public key if known.
+
+    Args:
+        key_id: The ARN of the target; None if an earlier step creates it.
+    """
+    replica = source.replica
+    import_inputs = ImportInputs(
         kms_key_id=key_id,
         algorithm=source.algorithm,
         hash=source.hash,
         expires=expires.isoformat() if expires else "",
-        on=at.name,
-        realm=at.cluster_id or "",
+        on=replica.name,
+        realm=replica.cluster_id or "",
     )
-    wrap = Step(
+    import_step = Step(
         action=KmsAction.IMPORT_KMS_KEY,
-        says=f"wrap {source.key.identity} on {at.name} ({source.algorithm}) and import it",
-        inputs={**key_inputs(source.key), **how.stored(), **source.token},
+        says=f"wrap {source.key.identity} on {replica.name} ({source.algorithm}) and import it",
+        inputs={**key_inputs(source.key), **import_inputs.stored(), **source.token},
         permissions=("kms:GetParametersForImport", "kms:ImportKeyMaterial"),
     )
-    check = Step(
+    check_step = Step(
         action=KmsAction.CHECK_KMS_KEY,
         says="check that KMS has the same public key",
         effect=Effect.WAIT,
         inputs=PublicKeyInputs(kms_key_id=key_id, public=source.public.hex()).stored(),
         permissions=("kms:GetPublicKey",),
     )
-    return wrap, wait_step(KmsKeyState.ENABLED, key_id), *((check,) if source.public else ())
+    return import_step, wait_step(KmsKeyState.ENABLED, key_id), *((check_step,) if source.public else ())
 
 
 def _warnings(key: Key, expires: datetime | None) -> Iterator[str]:
@@ -233,18 +275,18 @@ def _warnings(key: Key, expires: datetime | None) -> Iterator[str]:
         yield "KMS has its own ciphertext format: KMS and the HSM cannot decrypt each other's data"
 
 
-def _same_name(token: Token, key: Key) -> list[Key]:
-    found = token.objects.find({"label": key.identity.label, "id": key.identity.key_id})
-    return [each for each in found if each.identity[1:] == key.identity[1:]]
+def _find_by_label_and_id(token: Token, key: Key) -> list[Key]:
+    candidates = token.objects.find({"label": key.identity.label, "id": key.identity.key_id})
+    return [candidate for candidate in candidates if candidate.identity[1:] == key.identity[1:]]
 
 
-def _unchanged(token: Token, shown: Key) -> Key:
-    """The key as the token lists it; raises Conflict if it is not the one that the plan showed."""
-    for key in _same_name(token, shown):
-        if (key.identity, key.material) == (shown.identity, shown.material):
+def _find_planned_key(token: Token, planned_key: Key) -> Key:
+    """Find the key on the token again; raise Conflict if it is no longer the one that the plan showed."""
+    for key in _find_by_label_and_id(token, planned_key):
+        if (key.identity, key.material) == (planned_key.identity, planned_key.material):
             return key
     raise Conflict(
-        str(shown.identity),
+        str(planned_key.identity),
         "the source key has changed since the plan was made",
         Command("key list", cluster=SAME_CLUSTER),
     )

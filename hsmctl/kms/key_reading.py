@@ -1,4 +1,9 @@
-"""Reads KMS keys: those of key stores and imported ones, their backing keys in the cluster, and their use."""
+"""Reads KMS keys that are in CloudHSM key stores or have imported material, and finds out who uses them.
+
+`kms key list` and `kms key usage` print the results, and plans use them for their preconditions. A key of a key store
+has a backing key: an AES key in the cluster whose label is the KMS key's ARN. `KmsKeyReader.compare` matches the two,
+to find missing backing keys and orphans whose KMS key is gone.
+"""
 
 from __future__ import annotations
 
@@ -28,20 +33,16 @@ from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.token.rules.key import is_kms_label
 
-_HISTORY = timedelta(days=90)
-_NAMED = 3
-"""How many keys a message names."""
+_CLOUDTRAIL_HISTORY = timedelta(days=90)
+_MAX_NAMES_SHOWN = 3
+"""The most keys that a message lists by name."""
 
 
 class KmsKeyReader(Service):
-    """Reads KMS keys; none is used."""
+    """Reads KMS keys, without performing any cryptographic operation with them."""
 
     def find(self, name: str) -> KmsKey:
-        """The key with this id, ARN or alias.
-
-        Raises:
-            Conflict: there is none.
-        """
+        """Return the key with this id, ARN or alias; raise Conflict if there is none."""
         reference = key_reference(name)
         key = self._kms.describe(reference)
         if key is None:
@@ -52,86 +53,109 @@ class KmsKeyReader(Service):
         return key
 
     def all(self) -> tuple[Sequence[KmsKey], Mapping[str, HsmctlError]]:
-        """The account's own keys by name, and the errors of those that cannot be read. KMS has no filter for them."""
+        """Return the keys that AWS does not manage, sorted by name, and the errors of unreadable ones, by id.
+
+        KMS cannot filter its list, so each key is described separately.
+        """
         aliases: dict[str, tuple[str, ...]] = {}
         for alias, key_id in sorted(self._kms.aliases().items()):
             aliases[key_id] = (*aliases.get(key_id, ()), alias)
         ids = [key_id for key_id in self._kms.ids() if not aliases.get(key_id, ("",))[0].startswith("alias/aws/")]
-        found = dict(each(ids, self._kms.describe, clock=self.clock))
-        read = (one.value for one in found.values() if isinstance(one, Ok) and one.value)
-        keys = sorted((replace(key, aliases=aliases.get(key.key_id, ())) for key in read), key=lambda key: key.name)
-        return keys, {key_id: one.error for key_id, one in found.items() if isinstance(one, Failed)}
+        outcomes = dict(each(ids, self._kms.describe, clock=self.clock))
+        described = (outcome.value for outcome in outcomes.values() if isinstance(outcome, Ok) and outcome.value)
+        keys = sorted(
+            (replace(key, aliases=aliases.get(key.key_id, ())) for key in described), key=lambda key: key.name
+        )
+        return keys, {key_id: outcome.error for key_id, outcome in outcomes.items() if isinstance(outcome, Failed)}
 
     def list(self, stores: Sequence[KeyStore], *, imported: bool) -> KmsKeyList:
-        """The keys of these key stores, then those with imported material if they are wanted."""
+        """List the keys of these key stores, followed by those with imported material if `imported` is set."""
         keys, errors = self.all()
         entries = [store_entry(key, store) for store in stores for key in keys if key.store_id == store.store_id]
         imported_keys = [key for key in keys if key.origin == KmsOrigin.IMPORTED]
         if imported and imported_keys:
-            imports = self._imports()
+            imports = self._import_records()
             entries += [imported_entry(key, imports, self.clock.now()) for key in imported_keys]
-        return KmsKeyList(entries=tuple(entries), unknown=(_unread(errors),) if errors else ())
+        return KmsKeyList(entries=tuple(entries), unknown=(_describe_errors(errors),) if errors else ())
 
-    def _imports(self) -> Sequence[Mapping[str, Any]]:
-        """They only complete the advice, so a journal that cannot be read counts as empty."""
+    def _import_records(self) -> Sequence[Mapping[str, Any]]:
+        """Return the journal's records of past imports.
+
+        They only make the suggested commands more specific, so an unreadable journal counts as empty.
+        """
         try:
             return list(self.journal.summary().records_of(IMPORT_RECORD))
         except HsmctlError:
             return ()
 
     def compare(self, store: KeyStore, access: AdminAccess) -> KmsKeyList:
-        """The keys of a key store beside the labels that an admin sees in its cluster.
+        """Match the keys of a key store with the backing keys that an admin sees in its cluster.
 
         Nobody logs in as kmsuser, so the key store can stay connected.
         """
         listed = self.list((store,), imported=False)
-        references, gap = self._backing_keys(store, access)
-        entries = [compared(entry, references, whole=not gap) for entry in listed.entries]
-        others = sorted(references.keys() - {entry.arn for entry in entries})
-        here = f":kms:{self.plane.region}:{self.account.caller().account}:"
-        entries += [unmatched_entry(arn, references[arn], store.name, self._whose(arn, store, here)) for arn in others]
-        return KmsKeyList(entries=tuple(entries), unknown=(*listed.unknown, *filter(None, [gap])))
+        references, incomplete_reason = self._read_backing_keys(store, access)
+        entries = [compared(entry, references, whole=not incomplete_reason) for entry in listed.entries]
+        unmatched_arns = sorted(references.keys() - {entry.arn for entry in entries})
+        account_arn_part = f":kms:{self.plane.region}:{self.account.caller().account}:"
+        entries += [
+            unmatched_entry(arn, references[arn], store.name, self._classify_unmatched(arn, store, account_arn_part))
+            for arn in unmatched_arns
+        ]
+        return KmsKeyList(entries=tuple(entries), unknown=(*listed.unknown, *filter(None, [incomplete_reason])))
 
-    def none_in(self, store: KeyStore, what: str, chosen: Callable[[KmsKey], bool]) -> Precondition:
-        """Whether the key store has none of the chosen keys; unknown if a key cannot be read."""
+    def none_in(self, store: KeyStore, what: str, matches: Callable[[KmsKey], bool]) -> Precondition:
+        """Return a precondition that holds if no key of the key store matches; unknown if a key is unreadable.
+
+        Args:
+            what: The text of the precondition.
+        """
         try:
             keys, errors = self.all()
         except (Denied, Unreachable) as error:
             return Precondition(what=what, holds=False, unknown=True, why=str(error))
-        if names := [key.name for key in keys if key.store_id == store.store_id and chosen(key)]:
-            return Precondition(what=what, holds=False, why=_some(names))
-        return Precondition(what=what, holds=not errors, unknown=bool(errors), why=_unread(errors) if errors else "")
+        if names := [key.name for key in keys if key.store_id == store.store_id and matches(key)]:
+            return Precondition(what=what, holds=False, why=_short_name_list(names))
+        return Precondition(
+            what=what, holds=not errors, unknown=bool(errors), why=_describe_errors(errors) if errors else ""
+        )
 
     def last_use(self, key: KmsKey) -> Outcome[LastUse]:
-        """The last use as KMS recorded it."""
+        """Return the key's last use as KMS recorded it, or the error of reading it."""
         try:
             return Ok(self._kms.last_use(key.key_id))
         except HsmctlError as error:
             return Failed(error)
 
     def usage(self, key: KmsKey, since: datetime) -> KmsKeyUsage:
-        """The last use, and the callers since then. CloudTrail cannot be searched for the uses of one key."""
+        """Return the key's last use, and its callers since the given time, at most 90 days back.
+
+        CloudTrail cannot be searched for the uses of one key, so all KMS events are read and then filtered.
+        """
         now = self.clock.now()
-        last = self.last_use(key)
-        use, unknown = (last.value, ()) if isinstance(last, Ok) else (None, (f"last use: {last.error}",))
-        found = KmsKeyUsage(key=key, last_use=use, since=None, callers=(), unknown=unknown)
-        since = max(since, now - _HISTORY)
+        outcome = self.last_use(key)
+        last_use, unknown = (outcome.value, ()) if isinstance(outcome, Ok) else (None, (f"last use: {outcome.error}",))
+        key_usage = KmsKeyUsage(key=key, last_use=last_use, since=None, callers=(), unknown=unknown)
+        since = max(since, now - _CLOUDTRAIL_HISTORY)
         try:
-            read = self.use(AwsCloudTrail).of_kms(since, now)
+            trail = self.use(AwsCloudTrail).of_kms(since, now)
         except (Denied, Unreachable) as error:
-            return replace(found, unknown=(*unknown, f"callers: {error}"))
-        if read.cut:
-            since = min((event.at for event in read.events), default=now)
-            cut = f"earlier callers: only the latest {len(read.events):,} KMS events were read"
-            found = replace(found, unknown=(*unknown, cut))
-        return replace(found, since=since, callers=callers(key.arn, read.events))
+            return replace(key_usage, unknown=(*unknown, f"callers: {error}"))
+        if trail.cut:
+            since = min((event.at for event in trail.events), default=now)
+            truncation_note = f"earlier callers: only the latest {len(trail.events):,} KMS events were read"
+            key_usage = replace(key_usage, unknown=(*unknown, truncation_note))
+        return replace(key_usage, since=since, callers=callers(key.arn, trail.events))
 
     @property
     def _kms(self) -> AwsKmsKeys:
         return self.use(AwsKmsKeys)
 
-    def _backing_keys(self, store: KeyStore, access: AdminAccess) -> tuple[Mapping[str, str], str]:
-        """The references of the cluster's backing keys by label, and why they may not be all."""
+    def _read_backing_keys(self, store: KeyStore, access: AdminAccess) -> tuple[Mapping[str, str], str]:
+        """Return the key reference of each backing key by its label, and why the list may be incomplete.
+
+        The reason is empty if the list is complete.
+        """
         cluster = self.use(StoreChecks).cluster(store)
         if cluster is None:
             return {}, f"{store.cluster_id} was deleted"
@@ -139,7 +163,7 @@ class KmsKeyReader(Service):
             (keys, total) = session.keys()
             connected = len(console.hsms())
         references = {key.label: key.reference for key in keys if is_kms_label(key.label)}
-        # AWS does not say whether an admin lists the keys of other users; a backing key or the count shows that.
+        # AWS does not document whether admins see other users' keys. A backing key or a matching count proves it.
         lists_all = bool(references) or self.use(KeyListings).count(cluster).beside(len(keys)) == len(keys)
         gaps = {
             f"{console.host} is connected to {counted(connected, 'HSM')} only": connected < cluster.member_count,
@@ -149,9 +173,13 @@ class KmsKeyReader(Service):
         }
         return references, next((gap for gap, applies in gaps.items() if applies), "")
 
-    def _whose(self, arn: str, store: KeyStore, here: str) -> Backing:
-        """What a backing key without a listed KMS key is. KMS is asked again: the key can be new."""
-        if here not in arn:
+    def _classify_unmatched(self, arn: str, store: KeyStore, account_arn_part: str) -> Backing:
+        """Classify a backing key that belongs to no listed KMS key. KMS is asked again, since the key may be new.
+
+        Args:
+            account_arn_part: The text that the ARNs of this region and account contain.
+        """
+        if account_arn_part not in arn:
             return Backing.ELSEWHERE
         try:
             key = self._kms.describe(arn)
@@ -162,9 +190,13 @@ class KmsKeyReader(Service):
         return Backing.PRESENT if key.store_id == store.store_id else Backing.ELSEWHERE
 
 
-def _some(names: Sequence[str]) -> str:
-    return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED} more" if len(names) > _NAMED else "")
+def _short_name_list(names: Sequence[str]) -> str:
+    return ", ".join(names[:_MAX_NAMES_SHOWN]) + (
+        f" and {len(names) - _MAX_NAMES_SHOWN} more" if len(names) > _MAX_NAMES_SHOWN else ""
+    )
 
 
-def _unread(errors: Mapping[str, HsmctlError]) -> str:
-    return f"{counted(len(errors), 'KMS key')} cannot be read ({_some(sorted(errors))}): {errors[min(errors)]}"
+def _describe_errors(errors: Mapping[str, HsmctlError]) -> str:
+    return (
+        f"{counted(len(errors), 'KMS key')} cannot be read ({_short_name_list(sorted(errors))}): {errors[min(errors)]}"
+    )

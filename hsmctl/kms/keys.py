@@ -1,4 +1,10 @@
-"""Plans that create, enable, disable, delete and undelete KMS keys, and how their steps are run and resumed."""
+"""Plans and runs the creation, enabling, disabling, deletion and recovery of KMS keys.
+
+The `kms key` commands get a `Plan` from `KmsKeys`: steps and preconditions as plain data, with their inputs stored as
+strings. After confirmation, a `Runner` performs each step. Its second function serves to resume after a crash: it
+returns the step's results if the step has already happened, and None if it must run again. The runners are generators
+that yield progress messages while they wait.
+"""
 
 from __future__ import annotations
 
@@ -40,24 +46,24 @@ T = TypeVar("T")
 
 KEY_ID = "kms_key_id"
 """The name of the key's id among the results of steps."""
-_UNUSABLE = "kms-key-unusable"
-_VISIBLE = timedelta(minutes=5)
+_UNUSABLE_CHECK = "kms-key-unusable"
+_VISIBILITY_TIMEOUT = timedelta(minutes=5)
 """How long to wait until KMS shows a change; its answers are eventually consistent."""
-_STALE = timedelta(seconds=20)
-"""How long a refusal about a key that an earlier command changed may be out of date."""
+_STALE_REFUSAL_TIMEOUT = timedelta(seconds=20)
+"""How long a refusal is retried for an existing key, whose state an earlier command may just have changed."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class KmsKeyInputs(Inputs):
-    """The key that a step or a precondition is about."""
+    """The stored input that names the KMS key of a step or a precondition."""
 
     kms_key_id: str | None = None
-    """None if an earlier step creates it."""
+    """The key's id or ARN; None if an earlier step creates the key."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class NewKeyInputs(Inputs):
-    """A key to create."""
+    """The stored input of the step that creates a key."""
 
     new: str
     """A `NewKmsKey` in JSON."""
@@ -65,34 +71,38 @@ class NewKeyInputs(Inputs):
 
 @dataclass(frozen=True, kw_only=True)
 class AliasInputs(Inputs):
-    """An alias to create."""
+    """The stored input of the step that creates an alias."""
 
     alias: str
 
 
 @dataclass(frozen=True, kw_only=True)
 class KeyStateInputs(KmsKeyInputs):
-    """The state to wait for."""
+    """The stored inputs of the step that waits until a key has a state."""
 
     state: KmsKeyState
 
 
 @dataclass(frozen=True, kw_only=True)
 class KeyDeletionInputs(Inputs):
-    """The waiting period before KMS deletes a key."""
+    """The stored input of the step that schedules a deletion: the waiting period."""
 
     days: int
 
 
 @dataclass(frozen=True, kw_only=True)
 class HoldInputs(Inputs):
-    """The cluster that must not be on hold."""
+    """The stored input of the check that a cluster has no hold, a mark that blocks the deletion of its keys."""
 
     cluster_id: str
 
 
 def check_state(key: KmsKey, verb: str, *allowed: KmsKeyState) -> None:
-    """Raise Conflict unless the key is of a key store or imported, and has one of these states."""
+    """Raise Conflict unless the key is in a key store or imported, and has one of the allowed states.
+
+    Args:
+        verb: What is to be done with the key, for the error message.
+    """
     if key.origin not in tuple(KmsOrigin):
         why = "it is neither in a CloudHSM key store nor imported"
         raise Conflict(f"cannot {verb} {key.name}", why, "use the AWS CLI or console for this key")
@@ -102,131 +112,154 @@ def check_state(key: KmsKey, verb: str, *allowed: KmsKeyState) -> None:
 
 
 def wait_step(state: KmsKeyState, key_id: str | None = None) -> Step:
-    """Wait until KMS shows the key in a state."""
+    """Return a step that waits until KMS shows the key in a state; without `key_id`, the newly created key."""
     says = f"wait until KMS shows the key as {state}"
     inputs = KeyStateInputs(kms_key_id=key_id, state=state)
-    return replace(_step(KmsAction.WAIT_KMS_KEY, says, "DescribeKey", inputs=inputs), effect=Effect.WAIT)
+    return replace(_make_step(KmsAction.WAIT_KMS_KEY, says, "DescribeKey", inputs=inputs), effect=Effect.WAIT)
 
 
-def key_id_of(step: Step, found: StepResults) -> str:
-    """The id of the key that a step names, or that an earlier step created."""
-    return KmsKeyInputs.of(step.inputs).kms_key_id or found[KEY_ID]
+def key_id_of(step: Step, earlier_results: StepResults) -> str:
+    """Return the id of the key that the step names, or else of the one that an earlier step created."""
+    return KmsKeyInputs.of(step.inputs).kms_key_id or earlier_results[KEY_ID]
 
 
 class KmsKeys(Service):
     """Plans and runs changes of KMS keys. Planning raises Conflict if the key's state does not allow the change."""
 
     def create(self, store: KeyStore, new: NewKmsKey) -> Plan:
-        """Create a key whose material is generated in the cluster of a key store."""
+        """Plan to create a key whose material is generated in the cluster of a key store."""
         cluster = self.use(StoreChecks).cluster(store)
-        zones = (hsms_in_zones(cluster, 2),) if cluster else ()
-        first, *others = self.creation_steps(replace(new, store_id=store.store_id))
-        steps = (replace(first, preconditions=(has_state(store, CONNECTED), *zones)), *others)
+        zone_checks = (hsms_in_zones(cluster, 2),) if cluster else ()
+        create_step, *later_steps = self.creation_steps(replace(new, store_id=store.store_id))
+        steps = (replace(create_step, preconditions=(has_state(store, CONNECTED), *zone_checks)), *later_steps)
         title = f"create {new.alias or 'a KMS key'} in key store {store.name}"
         return self.connection.plan("kms", title, None, steps, subject=store.store_id)
 
     def creation_steps(self, new: NewKmsKey) -> tuple[Step, ...]:
-        """The steps that create a key and its alias; raises Conflict if the alias exists."""
-        if new.alias and (other := self._kms.aliases().get(new.alias)):
-            raise Conflict(f"{new.alias} exists", f"it is an alias of {other}", "choose another alias")
-        tagged = json.dumps(asdict(replace(new, tags={**new.tags, REQUEST_TAG: str(uuid.uuid4())})))
+        """Return the steps that create a key and its alias; raise Conflict if the alias exists.
+
+        The key gets a random tag, by which a resumed operation recognizes it.
+        """
+        if new.alias and (existing_key_id := self._kms.aliases().get(new.alias)):
+            raise Conflict(f"{new.alias} exists", f"it is an alias of {existing_key_id}", "choose another alias")
+        tagged_key_json = json.dumps(asdict(replace(new, tags={**new.tags, REQUEST_TAG: str(uuid.uuid4())})))
         says = f"create a KMS key ({new.spec}, {new.usage}) with {'your' if new.policy else 'the default'} key policy"
-        alias = _step(KmsAction.NAME_KMS_KEY, f"create {new.alias}", "CreateAlias", inputs=AliasInputs(alias=new.alias))
-        needs = ("CreateKey", "TagResource", *(("PutKeyPolicy",) if new.policy else ()))
+        alias_step = _make_step(
+            KmsAction.NAME_KMS_KEY, f"create {new.alias}", "CreateAlias", inputs=AliasInputs(alias=new.alias)
+        )
+        operations = ("CreateKey", "TagResource", *(("PutKeyPolicy",) if new.policy else ()))
         return (
-            _step(KmsAction.CREATE_KMS_KEY, says, *needs, inputs=NewKeyInputs(new=tagged)),
+            _make_step(KmsAction.CREATE_KMS_KEY, says, *operations, inputs=NewKeyInputs(new=tagged_key_json)),
             wait_step(KmsKeyState.ENABLED if new.store_id else KmsKeyState.PENDING_IMPORT),
-            *((alias,) if new.alias else ()),
+            *((alias_step,) if new.alias else ()),
         )
 
     def enable(self, key: KmsKey) -> Plan:
-        """Allow the use of a key again."""
+        """Plan to enable a key."""
         check_state(key, "enable", KmsKeyState.DISABLED, KmsKeyState.UNAVAILABLE)
-        later = ("it works once its key store is connected",) if key.state == KmsKeyState.UNAVAILABLE else ()
-        return self._plan(key, _step(KmsAction.ENABLE_KMS_KEY, f"enable {key.name}", "EnableKey"), *later)
+        warnings = ("it works once its key store is connected",) if key.state == KmsKeyState.UNAVAILABLE else ()
+        return self._single_step_plan(
+            key, _make_step(KmsAction.ENABLE_KMS_KEY, f"enable {key.name}", "EnableKey"), *warnings
+        )
 
     def disable(self, key: KmsKey) -> Plan:
-        """Refuse every use of a key until it is enabled again."""
+        """Plan to disable a key, with a warning that says when it was last used."""
         check_state(key, "disable", KmsKeyState.ENABLED, KmsKeyState.UNAVAILABLE)
-        last = self.use(KmsKeyReader).last_use(key)
-        warning = f"every call with this key will fail; last use: {last.value if isinstance(last, Ok) else 'UNKNOWN'}"
-        return self._plan(key, _step(KmsAction.DISABLE_KMS_KEY, f"disable {key.name}", "DisableKey"), warning)
+        last_use = self.use(KmsKeyReader).last_use(key)
+        warning = (
+            f"every call with this key will fail; last use: {last_use.value if isinstance(last_use, Ok) else 'UNKNOWN'}"
+        )
+        return self._single_step_plan(
+            key, _make_step(KmsAction.DISABLE_KMS_KEY, f"disable {key.name}", "DisableKey"), warning
+        )
 
     def delete(self, key: KmsKey, days: int) -> Plan:
-        """Have KMS delete a disabled, unused key after a waiting period."""
+        """Plan to schedule the deletion of a disabled, unused key after a waiting period of this many days."""
         check_state(key, "delete", *(state for state in KmsKeyState if state is not KmsKeyState.PENDING_DELETION))
-        held = (self._not_on_hold(key.cluster_id),) if key.cluster_id else ()
-        must = (*held, _unusable(key), unused(key, self.use(KmsKeyReader).last_use(key), self.clock.now()))
-        step = _step(
+        hold_checks = (self._check_no_hold(key.cluster_id),) if key.cluster_id else ()
+        preconditions = (
+            *hold_checks,
+            _check_unusable(key),
+            unused(key, self.use(KmsKeyReader).last_use(key), self.clock.now()),
+        )
+        step = _make_step(
             KmsAction.DELETE_KMS_KEY,
             f"delete {key.name} in {days} days",
             "ScheduleKeyDeletion",
             inputs=KeyDeletionInputs(days=days),
         )
-        return self._plan(
+        return self._single_step_plan(
             key,
-            replace(step, effect=Effect.DESTROY, preconditions=must, undo_days=days),
+            replace(step, effect=Effect.DESTROY, preconditions=preconditions, undo_days=days),
             "after that, the KMS key cannot be recovered, not even from a backup or a copy of the key material",
             "to cancel before then: " + Command("kms key undelete", key.name, cluster=None),
         )
 
     def undelete(self, key: KmsKey) -> Plan:
-        """Cancel the deletion of a key."""
+        """Plan to cancel the scheduled deletion of a key."""
         check_state(key, "undelete", KmsKeyState.PENDING_DELETION)
-        step = _step(KmsAction.UNDELETE_KMS_KEY, f"cancel the deletion of {key.name}", "CancelKeyDeletion")
-        return self._plan(key, step, "the key stays disabled: " + Command("kms key enable", key.name, cluster=None))
+        step = _make_step(KmsAction.UNDELETE_KMS_KEY, f"cancel the deletion of {key.name}", "CancelKeyDeletion")
+        return self._single_step_plan(
+            key, step, "the key stays disabled: " + Command("kms key enable", key.name, cluster=None)
+        )
 
     def runners(self) -> Mapping[str, Runner]:
-        """The runner of each action."""
+        """Return the runner of each action on a KMS key."""
         return {
-            KmsAction.CREATE_KMS_KEY: Runner(self._create, self._created, late=self.connection.grace_time),
-            KmsAction.WAIT_KMS_KEY: Runner(self._wait),
-            KmsAction.NAME_KMS_KEY: Runner(self._name, self._named),
-            KmsAction.ENABLE_KMS_KEY: Runner(partial(self._call, self._kms.enable), repeat),
-            KmsAction.DISABLE_KMS_KEY: Runner(partial(self._call, self._kms.disable), repeat),
-            KmsAction.DELETE_KMS_KEY: Runner(self._delete, self._deleted),
-            KmsAction.UNDELETE_KMS_KEY: Runner(partial(self._call, self._kms.cancel_deletion), self._undeleted),
+            KmsAction.CREATE_KMS_KEY: Runner(self._create, self._find_creation, late=self.connection.grace_time),
+            KmsAction.WAIT_KMS_KEY: Runner(self._wait_for_state),
+            KmsAction.NAME_KMS_KEY: Runner(self._create_alias, self._find_alias),
+            KmsAction.ENABLE_KMS_KEY: Runner(partial(self._run_change, self._kms.enable), repeat),
+            KmsAction.DISABLE_KMS_KEY: Runner(partial(self._run_change, self._kms.disable), repeat),
+            KmsAction.DELETE_KMS_KEY: Runner(self._schedule_deletion, self._find_deletion),
+            KmsAction.UNDELETE_KMS_KEY: Runner(
+                partial(self._run_change, self._kms.cancel_deletion), self._find_cancellation
+            ),
         }
 
     def readers(self) -> Mapping[str, Reader]:
-        """How the preconditions of a deletion are checked again."""
+        """Return the functions that check the preconditions of a deletion again, just before its step."""
         return {
-            SafetyCheck.HOLD: lambda before, _: self._not_on_hold(HoldInputs.of(before.inputs).cluster_id),
-            _UNUSABLE: self._still_unusable,
+            SafetyCheck.HOLD: lambda before, _: self._check_no_hold(HoldInputs.of(before.inputs).cluster_id),
+            _UNUSABLE_CHECK: self._recheck_unusable,
         }
 
-    def when_visible(self, call: Callable[[str], T], step: Step, found: StepResults) -> Wait[T]:
-        """Make a call about the step's key, and repeat it while KMS may only be late to see the key or its state.
+    def when_visible(self, call: Callable[[str], T], step: Step, earlier_results: StepResults) -> Wait[T]:
+        """Call a function with the step's key id, and retry while KMS may not yet see the key or its new state.
 
-        One answer that shows a change says nothing about the next. A refused call has changed nothing.
+        KMS is eventually consistent, so one response that shows a change says nothing about the next. Retrying is safe,
+        because a refused call has changed nothing.
         """
-        deadline = self.clock.monotonic() + (_VISIBLE if KEY_ID in found else _STALE).total_seconds()
+        deadline = (
+            self.clock.monotonic()
+            + (_VISIBILITY_TIMEOUT if KEY_ID in earlier_results else _STALE_REFUSAL_TIMEOUT).total_seconds()
+        )
         while True:
             try:
-                return call(key_id_of(step, found))
+                return call(key_id_of(step, earlier_results))
             except KmsStateRefusal:
                 if self.clock.monotonic() >= deadline:
                     raise
             yield "waiting until KMS shows the key's latest state"
             self.clock.sleep(self.connection.poll_interval)
 
-    def _call(self, change: Callable[[str], None], step: Step, found: StepResults) -> Wait[StepResults]:
-        yield from self.when_visible(change, step, found)
+    def _run_change(self, change: Callable[[str], None], step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        yield from self.when_visible(change, step, earlier_results)
         return {}
 
     @property
     def _kms(self) -> AwsKmsKeys:
         return self.use(AwsKmsKeys)
 
-    def _plan(self, key: KmsKey, step: Step, *warnings: str) -> Plan:
-        named = replace(step, inputs={**step.inputs, **KmsKeyInputs(kms_key_id=key.arn).stored()})
-        return self.connection.plan("kms", step.says, None, (named,), subject=key.key_id, warnings=warnings)
+    def _single_step_plan(self, key: KmsKey, step: Step, *warnings: str) -> Plan:
+        step_with_key = replace(step, inputs={**step.inputs, **KmsKeyInputs(kms_key_id=key.arn).stored()})
+        return self.connection.plan("kms", step.says, None, (step_with_key,), subject=key.key_id, warnings=warnings)
 
-    def _still_unusable(self, before: Precondition, _: StepResults) -> Precondition:
+    def _recheck_unusable(self, before: Precondition, _: StepResults) -> Precondition:
         key = self.use(KmsKeyReader).find(KmsKeyInputs.of(before.inputs).kms_key_id or "")
-        return _unusable(key).waived_by(before.waived)
+        return _check_unusable(key).waived_by(before.waived)
 
-    def _not_on_hold(self, cluster_id: str) -> Precondition:
+    def _check_no_hold(self, cluster_id: str) -> Precondition:
         inputs = HoldInputs(cluster_id=cluster_id).stored()
         hold: Outcome[Hold | None]
         try:
@@ -239,51 +272,57 @@ class KmsKeys(Service):
         yield from ()
         return {KEY_ID: self._kms.create(_new_key(step))}
 
-    def _created(self, step: Step, _: StepResults) -> StepResults | None:
-        """The key with the request's tag; raises Unreachable if KMS did not answer for a key that could be it."""
+    def _find_creation(self, step: Step, _: StepResults) -> StepResults | None:
+        """Find the key that an interrupted step has created, by its tag; return None if there is none.
+
+        Raises Unreachable if KMS did not respond for some key, since that could be the one.
+        """
         new = _new_key(step)
         (keys, errors) = self.use(KmsKeyReader).all()
         for key in keys:
-            alike = key.origin in tuple(KmsOrigin) and key.description == new.description
-            if alike and self._kms.tags(key.key_id).get(REQUEST_TAG) == new.tags[REQUEST_TAG]:
+            is_candidate = key.origin in tuple(KmsOrigin) and key.description == new.description
+            if is_candidate and self._kms.tags(key.key_id).get(REQUEST_TAG) == new.tags[REQUEST_TAG]:
                 return {KEY_ID: key.key_id}
         for error in errors.values():
             if isinstance(error, Unreachable):
                 raise error
         return None
 
-    def _wait(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _wait_for_state(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         key = yield from until(
-            lambda: self._kms.describe(key_id_of(step, found)),
+            lambda: self._kms.describe(key_id_of(step, earlier_results)),
             lambda key: key is not None and key.state == KeyStateInputs.of(step.inputs).state,
             lambda key: f"the key is {key.state if key else 'not visible yet'}",
             clock=self.clock,
             every=self.connection.poll_interval,
-            limit=_VISIBLE,
+            limit=_VISIBILITY_TIMEOUT,
         )
         if key:
             return {"arn": key.arn}
         return {}
 
-    def _name(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        return self._call(partial(self._kms.create_alias, AliasInputs.of(step.inputs).alias), step, found)
+    def _create_alias(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        return self._run_change(
+            partial(self._kms.create_alias, AliasInputs.of(step.inputs).alias), step, earlier_results
+        )
 
-    def _named(self, step: Step, found: StepResults) -> StepResults | None:
-        return {} if self._kms.aliases().get(AliasInputs.of(step.inputs).alias) == found[KEY_ID] else None
+    def _find_alias(self, step: Step, earlier_results: StepResults) -> StepResults | None:
+        return {} if self._kms.aliases().get(AliasInputs.of(step.inputs).alias) == earlier_results[KEY_ID] else None
 
-    def _delete(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _schedule_deletion(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         schedule = partial(self._kms.schedule_deletion, days=KeyDeletionInputs.of(step.inputs).days)
-        return {"deletion": instant((yield from self.when_visible(schedule, step, found)))}
+        return {"deletion": instant((yield from self.when_visible(schedule, step, earlier_results)))}
 
-    def _deleted(self, step: Step, found: StepResults) -> StepResults | None:
-        key = self._kms.describe(key_id_of(step, found))
+    def _find_deletion(self, step: Step, earlier_results: StepResults) -> StepResults | None:
+        key = self._kms.describe(key_id_of(step, earlier_results))
         return {} if key is None or key.state == KmsKeyState.PENDING_DELETION else None
 
-    def _undeleted(self, step: Step, found: StepResults) -> StepResults | None:
-        return {} if self._deleted(step, found) is None else None
+    def _find_cancellation(self, step: Step, earlier_results: StepResults) -> StepResults | None:
+        return {} if self._find_deletion(step, earlier_results) is None else None
 
 
-def _step(action: str, says: str, *operations: str, inputs: Inputs | None = None) -> Step:
+def _make_step(action: str, says: str, *operations: str, inputs: Inputs | None = None) -> Step:
+    """Return a step that needs IAM permission for these KMS operations."""
     permissions = tuple(f"kms:{name}" for name in operations)
     return Step(action=action, says=says, inputs=inputs.stored() if inputs else {}, permissions=permissions)
 
@@ -292,10 +331,13 @@ def _new_key(step: Step) -> NewKmsKey:
     return NewKmsKey(**json.loads(NewKeyInputs.of(step.inputs).new))
 
 
-def _unusable(key: KmsKey) -> Precondition:
-    """Whether remaining users of the key already get errors. Unavailable does not say whether it is disabled."""
+def _check_unusable(key: KmsKey) -> Precondition:
+    """Return the precondition that the key is disabled or has no material, so that its users already get errors.
+
+    The state Unavailable does not count, because it hides whether the key is disabled.
+    """
     return Precondition(
-        key=_UNUSABLE,
+        key=_UNUSABLE_CHECK,
         what=f"{key.name} is disabled or has no key material",
         problem=f"{key.name} is not disabled",
         holds=key.state in (KmsKeyState.DISABLED, KmsKeyState.PENDING_IMPORT),
@@ -309,7 +351,7 @@ def _unusable(key: KmsKey) -> Precondition:
 
 
 def _next_command(key: KmsKey) -> Command:
-    """The command that takes a key out of its state."""
+    """Return the command to suggest when the key's state does not allow a change."""
     if key.state == KmsKeyState.PENDING_DELETION:
         return Command("kms key undelete", key.name, cluster=None)
     if key.state == KmsKeyState.PENDING_IMPORT:

@@ -1,4 +1,9 @@
-"""How to run the plans for key stores and KMS keys."""
+"""Collects what is needed to run the plans of the `kms` commands.
+
+A playbook maps each action of a plan to the runner that performs it. It also supplies readers, the functions that check
+a precondition again just before its step. hsmctl asks for the playbook when it starts or resumes an operation on a key
+store or a KMS key.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +20,16 @@ from hsmctl.kms.stores import KeyStores
 
 
 class KmsSteps(Service):
-    """The steps of this area."""
+    """Provides the playbook for key stores, KMS keys and key imports."""
 
     def playbook(self) -> Playbook:
-        """The steps of one plan; the password of kmsuser that they set is forgotten with them."""
+        """Return a new playbook for one operation. A password that it sets for kmsuser is forgotten with it."""
         stores = self.use(KeyStores)
         keys = self.use(KmsKeys)
 
         @contextmanager
-        def looking() -> Iterator[Mapping[str, Reader]]:
+        def open_readers() -> Iterator[Mapping[str, Reader]]:
             with self.use(ChangePreconditions).looking() as readers:
                 yield {**readers, **keys.readers(), STATE_CHECK: stores.read_state}
 
-        return Playbook({**stores.runners(), **keys.runners(), **self.use(KmsImport).runners()}, looking=looking)
+        return Playbook({**stores.runners(), **keys.runners(), **self.use(KmsImport).runners()}, looking=open_readers)

@@ -1,4 +1,10 @@
-"""Finds key stores, and checks clusters against the requirements of KMS. Nothing is changed."""
+"""Finds KMS key stores, and checks their CloudHSM clusters against the requirements of KMS.
+
+This module collects the facts from EC2 and from a client host, and changes nothing; `rules/preflight.py` judges them.
+Each requirement is returned as a `Precondition`, which `kms store show` and `preflight` print, and which plans include.
+kmsuser is the crypto user that KMS logs in as. A parameter `host` names the client host to ask, and None means any that
+serves the cluster.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +36,10 @@ class StoreChecks(Service):
     """Reads key stores and the facts of their clusters."""
 
     def find(self, name: str | None, cluster_id: str | None = None) -> KeyStore:
-        """The key store with this name or id, of this cluster, or the only one; raises Conflict otherwise."""
+        """Return the key store with this name or id, or else the one of this cluster, or else the only one.
+
+        Raises Conflict if none or several match, or if the named key store uses another cluster.
+        """
         store = choose_store(self.connection.key_stores.all(), cluster_id if name is None else name)
         if cluster_id not in (None, store.cluster_id):
             why = f"it uses {store.cluster_id}, not {cluster_id}"
@@ -40,23 +49,30 @@ class StoreChecks(Service):
         return store
 
     def cluster(self, store: KeyStore) -> Cluster | None:
-        """The cluster of a key store; None if it was deleted."""
-        found = self.plane.clusters([store.cluster_id])
-        return next((cluster for cluster in found if cluster.state is not ClusterState.DELETED), None)
+        """Return the cluster of a key store, or None if it was deleted."""
+        clusters = self.plane.clusters([store.cluster_id])
+        return next((cluster for cluster in clusters if cluster.state is not ClusterState.DELETED), None)
 
     def facts(self, cluster: Cluster, host: str | None) -> StoreFacts:
-        """Ask EC2 and a client host at the same time; a source that fails does not hide the others."""
+        """Read the cluster's network from EC2 and kmsuser from a client host, in parallel.
+
+        A read that fails is kept as an error, and does not affect the others.
+        """
         sources: dict[str, Callable[[], Any]] = {
             "subnets": lambda: self.use(AwsClusterPlacement).subnets(list(cluster.subnets.values())),
             "public_subnets": lambda: self.use(AwsStoreNetwork).public_subnets(cluster),
             "group": lambda: self.use(AwsStoreNetwork).group(cluster),
-            "users": lambda: self._users(cluster, host),
+            "users": lambda: self._read_user_facts(cluster, host),
         }
-        found = each(list(sources), lambda name: sources[name](), clock=self.clock)
-        return StoreFacts(cluster=cluster, **dict(found))
+        outcomes = each(list(sources), lambda name: sources[name](), clock=self.clock)
+        return StoreFacts(cluster=cluster, **dict(outcomes))
 
     def of_store(self, store: KeyStore, host: str | None, *, zones: int = 2) -> tuple[Precondition, ...]:
-        """The requirements on the cluster of an existing key store."""
+        """Check the requirements on the cluster of an existing key store.
+
+        Args:
+            zones: The number of Availability Zones that must have an ACTIVE HSM.
+        """
         cluster = self.cluster(store)
         if cluster is None:
             return (self.needs_other_cluster(store, "it was deleted"),)
@@ -65,28 +81,40 @@ class StoreChecks(Service):
         return (*preflight.cluster_requirements(facts, zones), preflight.user_suits(facts), login)
 
     def preflight(self, cluster: Cluster, host: str | None, ca: str) -> tuple[Precondition, ...]:
-        """All requirements for a new key store."""
+        """Check all requirements for a new key store on this cluster.
+
+        Args:
+            ca: The file with the customer CA's certificate; empty for that of the context.
+        """
         facts = self.facts(cluster, host)
         return (*self.of_new_store(facts), *preflight.cluster_requirements(facts, 2), self.trust_anchor(cluster, ca)[1])
 
     def of_new_store(self, facts: StoreFacts) -> tuple[Precondition, ...]:
-        """What account and kmsuser must allow for a new key store."""
+        """Check that the region, the account and kmsuser allow a new key store on the cluster."""
         account = preflight.account_requirements(facts.cluster, self.connection.key_stores.all(), self.plane.clusters())
         return (*account, preflight.user_suits(facts))
 
     def trust_anchor(self, cluster: Cluster, path: str) -> tuple[str, Precondition]:
-        """The certificates in this file or in the context's, and whether KMS accepts them as the cluster's CA."""
+        """Return the customer CA's certificates as PEM, and a precondition that KMS would accept them.
+
+        The PEM text is empty if the precondition fails.
+
+        Args:
+            path: The file with the certificates; empty for that of the context.
+        """
         from hsmctl.kms.io.trust_anchor import read_trust_anchor
 
-        fits = Precondition(what="the trust anchor issued the cluster's certificate", holds=True, grade=Grade.PROVED)
+        precondition = Precondition(
+            what="the trust anchor issued the cluster's certificate", holds=True, grade=Grade.PROVED
+        )
         try:
             file = Path(path) if path else self.connection.context_of(cluster).customer_ca
-            return read_trust_anchor(file, cluster), fits
+            return read_trust_anchor(file, cluster), precondition
         except (Conflict, UsageError) as error:
-            return "", replace(fits, holds=False, why=str(error), fix=error.hint)
+            return "", replace(precondition, holds=False, why=str(error), fix=error.hint)
 
     def needs_other_cluster(self, store: KeyStore, why: str) -> Precondition:
-        """The unmet requirement of a usable cluster, with the commands that restore its newest backup."""
+        """Return a failed precondition for an unusable cluster, with commands that restore its newest backup."""
         backup = newest_ready(self.use(Backups).usable(store.cluster_id), store.cluster_id)
         restore = Command(
             "cluster create",
@@ -108,7 +136,12 @@ class StoreChecks(Service):
             + store_command("repair", store).changed(options={"--to-cluster": Blank("NEW")}),
         )
 
-    def _users(self, cluster: Cluster, host: str | None) -> KmsUserFacts:
+    def _read_user_facts(self, cluster: Cluster, host: str | None) -> KmsUserFacts:
+        """Read kmsuser through a client host, and find out whether the cluster enforces mutual TLS.
+
+        That setting is read only if the host has a client certificate and the cluster has trust anchors; otherwise it
+        cannot be enforced.
+        """
         with self.connection.console.open(cluster.cluster_id, host) as console:
             configured = console.configuration().of(cluster.cluster_id)
             user = next((user for user in console.users() if user.name == KMS_USER), None)

@@ -1,7 +1,10 @@
-"""Creates, connects, disconnects, repairs and deletes key stores: the plans and their steps.
+"""Plans and runs the creation, connection, disconnection, repair and deletion of KMS key stores.
 
-KMS checks its requirements itself, so one that hsmctl cannot read is a warning: it must not delay the end of an outage.
+A key store keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user kmsuser. The `kms store` commands
+get a `Plan` from `KeyStores`, and after confirmation a `Runner` performs each step. A runner's second function serves
+to resume after a crash: it returns the step's results if the step has already happened, and None if it must run again.
 
+KMS checks its requirements itself, so one that hsmctl cannot read is only a warning: it must not prolong an outage.
 Unless the context stores it, a new password of kmsuser exists only in memory, between the step that sets it and the
 step that gives it to KMS. If an operation is resumed between the two, the password is set again.
 """
@@ -65,12 +68,12 @@ from hsmctl.password.passwords import FROM_CONTEXT, Passwords, new_password
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rotation import PasswordRotation, is_filled
 
-_LIMIT = timedelta(minutes=30)
+_STATE_TIMEOUT = timedelta(minutes=30)
 """How long to wait for a state; AWS says that connecting takes up to 20 minutes."""
 _ERROR_RECORD = "key-store-error"
 _SET_PASSWORD = f"set the password of {KMS_USER}; create the user where it is missing"
-_UPDATE = "kms:UpdateCustomKeyStore"
-_DESCRIBE = "kms:DescribeCustomKeyStores"
+_UPDATE_PERMISSION = "kms:UpdateCustomKeyStore"
+_DESCRIBE_PERMISSION = "kms:DescribeCustomKeyStores"
 
 NewPasswords = dict[str, Secret]
 """The passwords of kmsuser that one operation has set and not yet given to KMS, by cluster."""
@@ -78,38 +81,39 @@ NewPasswords = dict[str, Secret]
 
 @dataclass(frozen=True, kw_only=True)
 class PasswordInputs(Inputs):
-    """Where the password that KMS gets comes from."""
+    """The stored input that says where the password for KMS comes from."""
 
     typed: str
-    """Empty if an earlier step sets it."""
+    """`yes` if the operator supplies the current password; empty if an earlier step sets a new one."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class KmsUserInputs(Inputs):
-    """Which password kmsuser gets."""
+    """The stored input of the step that sets the password of kmsuser."""
 
     renew: str | None = None
-    """Set if a new password replaces the stored one."""
+    """`yes` if a new random password replaces the one that the context stores; otherwise None."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class NewStoreInputs(Inputs):
-    """A key store to create."""
+    """The stored inputs of the step that creates a key store."""
 
     name: str
     anchor: str
+    """The trust anchor: the certificate of the customer CA, as PEM."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class MoveInputs(Inputs):
-    """The cluster that a key store is to use."""
+    """The stored input of the step that moves a key store: the id of the new cluster."""
 
     to: str
 
 
 @dataclass(frozen=True, kw_only=True)
 class WaitInputs(Inputs):
-    """The state to wait for."""
+    """The stored input of the step that waits until a key store has a state."""
 
     state: str
 
@@ -118,101 +122,111 @@ class KeyStores(Service):
     """Plans and runs changes of key stores."""
 
     def create(self, name: str, cluster: Cluster, access: AdminAccess, password: KmsPassword, ca: str) -> Plan:
-        """Create a key store, and its user unless the password is typed.
+        """Plan to create a key store and, unless the operator supplies its password, to set up kmsuser.
 
-        Raises:
-            UsageError: KMS does not accept the name.
-            Conflict: a key store has this name.
+        Raises UsageError if KMS does not accept the name, and Conflict if a key store has it already.
+
+        Args:
+            ca: The file with the customer CA's certificate; empty for that of the context.
         """
         check_store_name(name)
-        if taken := [store for store in self.connection.key_stores.all() if store.name == name]:
+        if same_name := [store for store in self.connection.key_stores.all() if store.name == name]:
             raise Conflict(
-                f"key store {name} exists", f"it uses {taken[0].cluster_id}", store_command("show", taken[0])
+                f"key store {name} exists", f"it uses {same_name[0].cluster_id}", store_command("show", same_name[0])
             )
         facts = self._checks.facts(cluster, access.host)
-        anchor, fits = self._checks.trust_anchor(cluster, ca)
-        typed = password is KmsPassword.ASK
-        login = (preflight.user_can_log_in(facts, "omit --ask-password"),) if typed else ()
-        required = _waivable((*preflight.cluster_requirements(facts, 2), *login))
-        setting = () if typed else (self._password_step(access),)
-        access = AdminAccess.of(setting[0].inputs) if setting else access
-        planned = (*setting, create_step(name, anchor, access, typed=typed))
-        plan = self._plan(
+        anchor, anchor_check = self._checks.trust_anchor(cluster, ca)
+        is_typed = password is KmsPassword.ASK
+        login_checks = (preflight.user_can_log_in(facts, "omit --ask-password"),) if is_typed else ()
+        required = _make_waivable((*preflight.cluster_requirements(facts, 2), *login_checks))
+        password_steps = () if is_typed else (self._password_step(access),)
+        access = AdminAccess.of(password_steps[0].inputs) if password_steps else access
+        steps = (*password_steps, create_step(name, anchor, access, typed=is_typed))
+        plan = self._build_plan(
             f"create key store {name}",
             cluster.cluster_id,
-            planned,
-            (*self._checks.of_new_store(facts), *required, fits),
+            steps,
+            (*self._checks.of_new_store(facts), *required, anchor_check),
         )
-        if typed:
+        if is_typed:
             return plan
-        place = self.use(Passwords).place(KMS_USER, "", cluster)
-        reused = self.use(PasswordPlaces).reuse_warnings(cluster, KMS_USER, place)
-        return replace(plan, warnings=(*plan.warnings, *reused))
+        password_location = self.use(Passwords).place(KMS_USER, "", cluster)
+        reuse_warnings = self.use(PasswordPlaces).reuse_warnings(cluster, KMS_USER, password_location)
+        return replace(plan, warnings=(*plan.warnings, *reuse_warnings))
 
     def connect(self, store: KeyStore, host: str | None) -> Plan:
-        """Connect a key store and wait for the result.
+        """Plan to connect a key store and to wait for the result.
 
-        Raises:
-            Conflict: it is connected, or it has failed, or its password was refused and has not been replaced.
+        Raises Conflict if it is connected or has failed, or if its password was refused and has not been replaced
+        since.
         """
         has_state(store, DISCONNECTED, CONNECTING).check()
         if last_error(store, self.journal) == "INVALID_CREDENTIALS":
             why = "the cluster rejected the password stored in KMS, and five failed attempts lock kmsuser"
             raise Conflict(f"cannot connect {store.name}", why, store_command("repair", store))
-        required = _waivable(self._checks.of_store(store, host, zones=1))
-        return self._plan(f"connect key store {store.name}", store.cluster_id, connect_steps(store), required)
+        required = _make_waivable(self._checks.of_store(store, host, zones=1))
+        return self._build_plan(f"connect key store {store.name}", store.cluster_id, connect_steps(store), required)
 
     def disconnect(self, store: KeyStore) -> Plan:
-        """Disconnect a key store; raises Conflict if it is disconnected."""
+        """Plan to disconnect a key store; raise Conflict if it is disconnected already."""
         has_state(store, CONNECTED, CONNECTING, FAILED, fix=Command("kms store list", cluster=None)).check()
         title = f"disconnect key store {store.name}"
-        return self._plan(title, store.cluster_id, disconnect_steps(store), (), self._no_outage(store))
+        return self._build_plan(title, store.cluster_id, disconnect_steps(store), (), self._outage_preconditions(store))
 
     def repair(self, store: KeyStore, access: AdminAccess, password: KmsPassword | None, to: Cluster | None) -> Plan:
-        """Disconnect a key store, remove the cause of its failure or move it to a clone, and connect it again.
+        """Plan to disconnect a key store, fix the cause of its failure or move it to a clone, and reconnect it.
 
-        Raises:
-            Conflict: there is nothing to repair, or its cluster cannot be used and no other is given.
-            UsageError: the other cluster is its own.
+        Raises Conflict if there is nothing to repair, or if its cluster is unusable and no other is given. Raises
+        UsageError if `to` is the cluster that it uses already.
+
+        Args:
+            password: How KMS gets the password of kmsuser. With None, a new one is set only if the error or the user's
+                state requires it.
+            to: The clone that the key store is to use from now on; None to keep its cluster.
         """
-        code = last_error(store, self.journal)
-        asked = password is KmsPassword.NEW
-        cluster = self._cluster_after_repair(store, code, to, asked=asked)
-        renewed = self._stored_password(cluster.cluster_id) if asked else None
+        error_code = last_error(store, self.journal)
+        wants_new_password = password is KmsPassword.NEW
+        cluster = self._cluster_after_repair(store, error_code, to, wants_new_password=wants_new_password)
+        storage_to_renew = self._replaceable_storage(cluster.cluster_id) if wants_new_password else None
         facts = self._checks.facts(cluster, access.host)
-        login = preflight.user_can_log_in(facts, "omit --ask-password")
-        if password is None and (code in NEEDS_PASSWORD or not (login.holds or login.unknown)):
+        login_check = preflight.user_can_log_in(facts, "omit --ask-password")
+        if password is None and (error_code in NEEDS_PASSWORD or not (login_check.holds or login_check.unknown)):
             password = KmsPassword.NEW
         required = (*preflight.cluster_requirements(facts, 2 if to else 1), preflight.user_suits(facts))
-        required += () if password is KmsPassword.NEW else (login,)
-        planned = tuple(self._repair_steps(store, access, password, renewed))
-        safety = (*self._no_outage(store), *(self._can_move(store, to) if to else ()))
-        warnings = list(_repair_warnings(code, to))
-        if renewed:
-            safety += (self.use(PasswordPlaces).sole_use(cluster, KMS_USER, renewed.word),)
-            warnings += renewed.replacement_warnings()
-        elif asked and self.use(Passwords).place(KMS_USER, "", cluster) == FROM_CONTEXT:
+        required += () if password is KmsPassword.NEW else (login_check,)
+        steps = tuple(self._repair_steps(store, access, password, storage_to_renew))
+        safety_checks = (*self._outage_preconditions(store), *(self._move_preconditions(store, to) if to else ()))
+        warnings = list(_repair_warnings(error_code, to))
+        if storage_to_renew:
+            safety_checks += (self.use(PasswordPlaces).sole_use(cluster, KMS_USER, storage_to_renew.word),)
+            warnings += storage_to_renew.replacement_warnings()
+        elif wants_new_password and self.use(Passwords).place(KMS_USER, "", cluster) == FROM_CONTEXT:
             warnings.append("hsmctl cannot replace the password in the context's source; put the new one there first")
-        plan = self._plan(f"repair key store {store.name}", cluster.cluster_id, planned, _waivable(required), safety)
+        plan = self._build_plan(
+            f"repair key store {store.name}", cluster.cluster_id, steps, _make_waivable(required), safety_checks
+        )
         return replace(plan, warnings=(*warnings, *plan.warnings))
 
     def delete(self, store: KeyStore) -> Plan:
-        """Delete a disconnected key store without keys; the cluster stays."""
-        empty = self.use(KmsKeyReader).none_in(
+        """Plan to delete a disconnected key store that has no keys. The cluster is kept."""
+        no_keys_check = self.use(KmsKeyReader).none_in(
             store, "the key store has no KMS keys, including keys pending deletion", lambda _: True
         )
-        empty = replace(
-            empty,
+        no_keys_check = replace(
+            no_keys_check,
             problem="the key store still has KMS keys",
             fix=Command("kms key delete", Blank("KEY"), cluster=None)
             + " for each, then wait until KMS has deleted them",
         )
-        stays = f"{store.cluster_id}, its HSMs, its backups and the user kmsuser are kept"
-        plan = self._plan(f"delete key store {store.name}", None, (delete_step(store),), (empty,))
-        return replace(plan, subject=store.store_id, warnings=(*plan.warnings, stays))
+        kept_warning = f"{store.cluster_id}, its HSMs, its backups and the user kmsuser are kept"
+        plan = self._build_plan(f"delete key store {store.name}", None, (delete_step(store),), (no_keys_check,))
+        return replace(plan, subject=store.store_id, warnings=(*plan.warnings, kept_warning))
 
     def runners(self) -> Mapping[str, Runner]:
-        """Return the runners for one operation. Only they hold the password they set; this service lives longer."""
+        """Return the runners for one operation.
+
+        A password that they set is held by them and not by this service, which outlives the operation.
+        """
         passwords: NewPasswords = {}
         admin_secrets = self.use(Admins).secrets
         return {
@@ -232,17 +246,17 @@ class KeyStores(Service):
             ),
             KmsAction.MOVE_STORE: Runner(self._move, repeat),
             KmsAction.CONNECT_STORE: Runner(
-                self._connect, lambda step, _: self._is(step, CONNECTING, CONNECTED, FAILED)
+                self._connect, lambda step, _: self._done_if_in_state(step, CONNECTING, CONNECTED, FAILED)
             ),
             KmsAction.DISCONNECT_STORE: Runner(
-                self._disconnect, lambda step, _: self._is(step, DISCONNECTING, DISCONNECTED)
+                self._disconnect, lambda step, _: self._done_if_in_state(step, DISCONNECTING, DISCONNECTED)
             ),
-            KmsAction.WAIT_STORE: Runner(self._wait),
+            KmsAction.WAIT_STORE: Runner(self._wait_for_state),
             KmsAction.DELETE_STORE: Runner(self._delete, self._find_deletion),
         }
 
     def read_state(self, before: Precondition, _: StepResults) -> Precondition:
-        """Check the state of a key store again."""
+        """Check a precondition on the state of a key store again, just before its step."""
         inputs = StateInputs.of(before.inputs)
         return has_state(self._checks.find(inputs.store_id), *inputs.states)
 
@@ -255,48 +269,68 @@ class KeyStores(Service):
         return self.use(AwsStoreChanges)
 
     def _repair_steps(
-        self, store: KeyStore, access: AdminAccess, password: KmsPassword | None, renewed: PasswordStorage | None
+        self,
+        store: KeyStore,
+        access: AdminAccess,
+        password: KmsPassword | None,
+        storage_to_renew: PasswordStorage | None,
     ) -> Iterator[Step]:
-        setting = (self._password_step(access, renewed),) if password is KmsPassword.NEW else ()
-        access = AdminAccess.of(setting[0].inputs) if setting else access
-        if store.state == CONNECTED and setting:
+        """Yield the steps of a repair: disconnect, move, set the password and give it to KMS as needed, and connect."""
+        password_steps = (self._password_step(access, storage_to_renew),) if password is KmsPassword.NEW else ()
+        access = AdminAccess.of(password_steps[0].inputs) if password_steps else access
+        if store.state == CONNECTED and password_steps:
             yield login_step(access)
         if store.state != DISCONNECTED:
             yield from disconnect_steps(store)
         if access.cluster_id != store.cluster_id:
             yield move_step(store, access.cluster_id)
-        yield from setting
+        yield from password_steps
         if password is not None:
             yield give_password_step(store, access, typed=password is KmsPassword.ASK)
         yield from connect_steps(store)
 
-    def _cluster_after_repair(self, store: KeyStore, code: str, to: Cluster | None, *, asked: bool) -> Cluster:
-        has_state(store, FAILED, DISCONNECTED, *((CONNECTED,) if asked or to else ())).check()
-        if to is not None and to.cluster_id == store.cluster_id:
-            raise UsageError(f"--to-cluster {to.cluster_id}", "the key store already uses it", "omit the option")
-        cluster = to or (None if code in NEEDS_CLUSTER else self._checks.cluster(store))
+    def _cluster_after_repair(
+        self, store: KeyStore, error_code: str, new_cluster: Cluster | None, *, wants_new_password: bool
+    ) -> Cluster:
+        """Return the cluster that the key store will use; raise an error if no repair is needed or possible.
+
+        A connected key store is accepted only for a new password or a move.
+        """
+        has_state(store, FAILED, DISCONNECTED, *((CONNECTED,) if wants_new_password or new_cluster else ())).check()
+        if new_cluster is not None and new_cluster.cluster_id == store.cluster_id:
+            raise UsageError(
+                f"--to-cluster {new_cluster.cluster_id}", "the key store already uses it", "omit the option"
+            )
+        cluster = new_cluster or (None if error_code in NEEDS_CLUSTER else self._checks.cluster(store))
         if cluster is None:
-            unmet = self._checks.needs_other_cluster(store, cause(code if code in NEEDS_CLUSTER else NEEDS_CLUSTER[0]))
+            unmet = self._checks.needs_other_cluster(
+                store, cause(error_code if error_code in NEEDS_CLUSTER else NEEDS_CLUSTER[0])
+            )
             raise Conflict(unmet.refusal, unmet.why, unmet.fix)
         return cluster
 
-    def _password_step(self, access: AdminAccess, renewed: PasswordStorage | None = None) -> Step:
-        """Create kmsuser where it is missing, and set its password, which also unlocks it; `renewed` gets a new one.
+    def _password_step(self, access: AdminAccess, storage_to_renew: PasswordStorage | None = None) -> Step:
+        """Return the step that creates kmsuser where it is missing and sets its password, which also unlocks it.
 
-        If the client host cannot be asked, an unmet requirement says why.
+        If no client host can be reached, the step has a failed precondition that says why.
+
+        Args:
+            storage_to_renew: Where a stored password is to be replaced by a new random one; None if none is.
         """
         try:
             with self.connection.console.open(access.cluster_id, access.host) as console:
-                ready = self.use(ChangePreconditions).check_on(console, access, ChangeEffects(service=QuorumTopic.USER))
+                preconditions = self.use(ChangePreconditions).check_on(
+                    console, access, ChangeEffects(service=QuorumTopic.USER)
+                )
                 users = console.users()
-                ready += self.use(Admins).login_obstacles(access, users)
+                preconditions += self.use(Admins).login_obstacles(access, users)
                 verb = "change-password" if any(user.name == KMS_USER for user in users) else "create"
-                line = f"user {verb} --username {KMS_USER} --role {Role.CRYPTO_USER}"
-                for obstacle in change_obstacles(console, access.admin, Role.ADMIN, [line], QuorumTopic.USER):
-                    ready += (replace(obstacle, fix=obstacle.fix + "; then add --ask-password"),)
+                cli_command = f"user {verb} --username {KMS_USER} --role {Role.CRYPTO_USER}"
+                for obstacle in change_obstacles(console, access.admin, Role.ADMIN, [cli_command], QuorumTopic.USER):
+                    preconditions += (replace(obstacle, fix=obstacle.fix + "; then add --ask-password"),)
         except HsmctlError as error:
             fix = error.hint + "; or set the password yourself and add --ask-password"
-            ready = (
+            preconditions = (
                 Precondition(
                     what="a client host can change kmsuser",
                     problem="no client host can change kmsuser",
@@ -306,74 +340,88 @@ class KeyStores(Service):
                 ),
             )
         else:
-            access = replace(access, host=AdminAccess.of(ready[0].inputs).host)
-        inputs = KmsUserInputs(renew="yes" if renewed else None)
-        says = f"{self._password_words(access.cluster_id, renewed)}; create the user where it is missing"
-        return replace(access.step(KmsAction.SET_KMS_USER, says, Effect.CHANGE, inputs), preconditions=ready)
+            access = replace(access, host=AdminAccess.of(preconditions[0].inputs).host)
+        inputs = KmsUserInputs(renew="yes" if storage_to_renew else None)
+        password_change = self._describe_password_change(access.cluster_id, storage_to_renew)
+        says = f"{password_change}; create the user where it is missing"
+        return replace(access.step(KmsAction.SET_KMS_USER, says, Effect.CHANGE, inputs), preconditions=preconditions)
 
-    def _password_words(self, cluster_id: str, renewed: PasswordStorage | None) -> str:
-        """Return which password kmsuser gets."""
-        if renewed:
-            return f"set a random password for {KMS_USER}, which replaces the one in {renewed.says}"
+    def _describe_password_change(self, cluster_id: str, storage_to_renew: PasswordStorage | None) -> str:
+        """Return the plan's text on which password kmsuser gets, and where it is stored."""
+        if storage_to_renew:
+            return f"set a random password for {KMS_USER}, which replaces the one in {storage_to_renew.says}"
         passwords = self.use(Passwords)
-        place = passwords.place(KMS_USER, "", cluster_id)
-        if not place:
+        password_location = passwords.place(KMS_USER, "", cluster_id)
+        if not password_location:
             return f"set a random password for {KMS_USER}"
-        if passwords.has(place, KMS_USER, cluster_id):
-            return f"set the password in {passwords.says(place, KMS_USER)} for {KMS_USER}"
-        return f"set a random password for {KMS_USER}, saved first in {passwords.says(place, KMS_USER)}"
+        if passwords.has(password_location, KMS_USER, cluster_id):
+            return f"set the password in {passwords.says(password_location, KMS_USER)} for {KMS_USER}"
+        return f"set a random password for {KMS_USER}, saved first in {passwords.says(password_location, KMS_USER)}"
 
-    def _stored_password(self, cluster_id: str) -> PasswordStorage | None:
+    def _replaceable_storage(self, cluster_id: str) -> PasswordStorage | None:
         """Return the storage that holds a password of kmsuser, if hsmctl can replace it there."""
-        place = self.use(Passwords).place(KMS_USER, "", cluster_id)
-        if place in ("", FROM_CONTEXT):
+        password_location = self.use(Passwords).place(KMS_USER, "", cluster_id)
+        if password_location in ("", FROM_CONTEXT):
             return None
-        storage = self.use(Passwords).storage(place, KMS_USER)
+        storage = self.use(Passwords).storage(password_location, KMS_USER)
         return storage if is_filled(storage) else None
 
-    def _no_outage(self, store: KeyStore) -> tuple[Precondition, ...]:
+    def _outage_preconditions(self, store: KeyStore) -> tuple[Precondition, ...]:
+        """Return the precondition that a connected key store has no enabled keys, which disconnecting would stop."""
         if store.state != CONNECTED:
             return ()
         what = "no enabled KMS key stops working"
-        unused = self.use(KmsKeyReader).none_in(store, what, lambda key: key.state == KmsKeyState.ENABLED)
+        precondition = self.use(KmsKeyReader).none_in(store, what, lambda key: key.state == KmsKeyState.ENABLED)
         fix = "disable the keys first, or " + waive("--allow-outage", "add")
-        return (replace(unused, problem="enabled KMS keys would stop working", fix=fix, waiver="--allow-outage"),)
+        return (replace(precondition, problem="enabled KMS keys would stop working", fix=fix, waiver="--allow-outage"),)
 
-    def _can_move(self, store: KeyStore, to: Cluster) -> Iterator[Precondition]:
-        """Check that the new cluster is a clone of the old one, from a backup younger than all keys, if both exist."""
-        if old := self._checks.cluster(store):
-            what = f"{to.cluster_id} is a clone of {old.cluster_id}"
-            fix: str = Command("backup list", cluster=old.cluster_id)
+    def _move_preconditions(self, store: KeyStore, new_cluster: Cluster) -> Iterator[Precondition]:
+        """Check that the new cluster is a clone of the old one, and that its backup is newer than all KMS keys.
+
+        Each check is skipped if the old cluster, or the backup, no longer exists.
+        """
+        if old_cluster := self._checks.cluster(store):
+            what = f"{new_cluster.cluster_id} is a clone of {old_cluster.cluster_id}"
+            fix: str = Command("backup list", cluster=old_cluster.cluster_id)
             yield Precondition(
                 what=what,
-                problem=f"{to.cluster_id} is not a clone of {old.cluster_id}",
-                holds=preflight.same_history(old, to),
+                problem=f"{new_cluster.cluster_id} is not a clone of {old_cluster.cluster_id}",
+                holds=preflight.same_history(old_cluster, new_cluster),
                 fix=fix,
             )
-        backups = (each for each in self.plane.backups() if each.backup_id == to.source_backup_id)
-        if made := next((backup.created for backup in backups), None):
-            what = f"no KMS key is newer than {to.source_backup_id} of {instant(made)}"
-            complete = self.use(KmsKeyReader).none_in(store, what, lambda key: key.created > made)
+        backups = (backup for backup in self.plane.backups() if backup.backup_id == new_cluster.source_backup_id)
+        if backup_time := next((backup.created for backup in backups), None):
+            what = f"no KMS key is newer than {new_cluster.source_backup_id} of {instant(backup_time)}"
+            no_newer_keys = self.use(KmsKeyReader).none_in(store, what, lambda key: key.created > backup_time)
             fix = "restore a newer backup; " + waive("--allow-old-backup", "with") + " these keys stop working"
             yield replace(
-                complete,
-                problem=f"some KMS keys are newer than {to.source_backup_id}",
+                no_newer_keys,
+                problem=f"some KMS keys are newer than {new_cluster.source_backup_id}",
                 fix=fix,
                 waiver="--allow-old-backup",
             )
 
-    def _plan(
+    def _build_plan(
         self,
         title: str,
         cluster_id: str | None,
-        planned: tuple[Step, ...],
+        steps: tuple[Step, ...],
         required: Sequence[Precondition],
         safety: Sequence[Precondition] = (),
     ) -> Plan:
-        """Return a plan; `required` is what KMS checks too, `safety` what only hsmctl checks."""
-        warnings = tuple(f"could not check whether {each.what}: {each.why}" for each in required if each.unknown)
-        known = tuple(each for each in required if not each.unknown)
-        plan = self.connection.plan("kms", title, None, planned, (*known, *safety), warnings=warnings)
+        """Assemble a plan.
+
+        Args:
+            required: The requirements that KMS checks too. Those that are unknown become warnings.
+            safety: The preconditions that only hsmctl checks.
+        """
+        warnings = tuple(
+            f"could not check whether {requirement.what}: {requirement.why}"
+            for requirement in required
+            if requirement.unknown
+        )
+        known_requirements = tuple(requirement for requirement in required if not requirement.unknown)
+        plan = self.connection.plan("kms", title, None, steps, (*known_requirements, *safety), warnings=warnings)
         return replace(plan, cluster_id=cluster_id)
 
     def _log_in(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -381,9 +429,10 @@ class KeyStores(Service):
         return {}
 
     def _set_password(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
-        planned = AdminAccess.of(step.inputs)
-        cluster_id = planned.cluster_id
-        host = planned.host
+        """Create kmsuser on the HSMs that lack it, set its password on the others, and keep that for a later step."""
+        planned_access = AdminAccess.of(step.inputs)
+        cluster_id = planned_access.cluster_id
+        host = planned_access.host
         role = Role.CRYPTO_USER
         # A resumed operation comes here from a later step, which does not have these preconditions.
         access = AdminAccess(cluster_id=cluster_id, host=host)
@@ -391,42 +440,43 @@ class KeyStores(Service):
             precondition.check()
         with self.connection.console.open(cluster_id, host) as console:
             user = next((user for user in console.users() if user.name == KMS_USER), None)
-        renewed = self._stored_password(cluster_id) if KmsUserInputs.of(step.inputs).renew else None
+        storage_to_renew = self._replaceable_storage(cluster_id) if KmsUserInputs.of(step.inputs).renew else None
         self.use(Admins).read_credentials(AdminAccess.of(step.inputs))
-        new = yield from self._next_password(cluster_id, renewed)
-        check_kms_password(new.reveal())
+        password = yield from self._next_password(cluster_id, storage_to_renew)
+        check_kms_password(password.reveal())
         if user is None or user.coverage != FULL:
-            yield from self._as_admin(
-                step, lambda session, approval: session.create_user(KMS_USER, role, new, approval)
+            yield from self._change_user_as_admin(
+                step, lambda session, approval: session.create_user(KMS_USER, role, password, approval)
             )
         if user is not None:
-            yield from self._as_admin(
-                step, lambda session, approval: session.change_password(KMS_USER, role, new, approval)
+            yield from self._change_user_as_admin(
+                step, lambda session, approval: session.change_password(KMS_USER, role, password, approval)
             )
-        if renewed:
-            yield from self.use(PasswordRotation).promote(renewed, new)
-        passwords[cluster_id] = new
+        if storage_to_renew:
+            yield from self.use(PasswordRotation).promote(storage_to_renew, password)
+        passwords[cluster_id] = password
         return {}
 
-    def _next_password(self, cluster_id: str, renewed: PasswordStorage | None) -> Wait[Secret]:
+    def _next_password(self, cluster_id: str, storage_to_renew: PasswordStorage | None) -> Wait[Secret]:
         """Return the password for kmsuser, saved first if the context stores it."""
-        if renewed:
+        if storage_to_renew:
             rotation = self.use(PasswordRotation)
             cluster = self.account.cluster(cluster_id)
-            sharing = self.use(PasswordPlaces)
-            sharing.sole_use(cluster, KMS_USER, renewed.word).check()
-            if sharing.needs_copy(cluster, KMS_USER, Role.CRYPTO_USER, renewed.word):
-                yield from rotation.keep(renewed, rotation.new_suffix())
-            return (yield from rotation.stage(renewed, keep_stale=False))
-        if place := self.use(Passwords).place(KMS_USER, "", cluster_id):
-            return (yield from self.use(Passwords).provided(place, KMS_USER, cluster_id))
+            password_places = self.use(PasswordPlaces)
+            password_places.sole_use(cluster, KMS_USER, storage_to_renew.word).check()
+            if password_places.needs_copy(cluster, KMS_USER, Role.CRYPTO_USER, storage_to_renew.word):
+                yield from rotation.keep(storage_to_renew, rotation.new_suffix())
+            return (yield from rotation.stage(storage_to_renew, keep_stale=False))
+        if password_location := self.use(Passwords).place(KMS_USER, "", cluster_id):
+            return (yield from self.use(Passwords).provided(password_location, KMS_USER, cluster_id))
         return new_password()
 
-    def _as_admin(self, step: Step, act: Act) -> Wait[None]:
-        """Change kmsuser; approvers are shown this change, whichever step makes it."""
+    def _change_user_as_admin(self, step: Step, act: Act) -> Wait[None]:
+        """Change kmsuser as the admin. Quorum approvers see the same text, whichever step makes the change."""
         yield from self.use(Admins).act(replace(step, says=_SET_PASSWORD), QuorumTopic.USER, act)
 
-    def _password(self, passwords: NewPasswords, step: Step) -> Wait[Secret]:
+    def _password_for_kms(self, passwords: NewPasswords, step: Step) -> Wait[Secret]:
+        """Return the password to give to KMS: the operator's, or the one just set, which a resumed run sets anew."""
         cluster_id = AdminAccess.of(step.inputs).cluster_id
         if PasswordInputs.of(step.inputs).typed:
             return self._typed_password(cluster_id)
@@ -441,6 +491,7 @@ class KeyStores(Service):
         return password
 
     def _password_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        """Yield the secrets that the step may need: the typed password of kmsuser, or the admin's credentials."""
         if PasswordInputs.of(step.inputs).typed:
             yield StepSecret(read=partial(self._typed_password, AdminAccess.of(step.inputs).cluster_id))
         else:
@@ -449,16 +500,16 @@ class KeyStores(Service):
     def _create(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
         new = NewStoreInputs.of(step.inputs)
         cluster_id = AdminAccess.of(step.inputs).cluster_id
-        password = yield from self._password(passwords, step)
-        return _new_store(new.name, self._changes.create(new.name, cluster_id, new.anchor, password))
+        password = yield from self._password_for_kms(passwords, step)
+        return _creation_results(new.name, self._changes.create(new.name, cluster_id, new.anchor, password))
 
     def _find_creation(self, step: Step, _: StepResults) -> StepResults | None:
         wanted = NewStoreInputs.of(step.inputs).name, AdminAccess.of(step.inputs).cluster_id
-        found = (store for store in self.connection.key_stores.all() if (store.name, store.cluster_id) == wanted)
-        return next((_new_store(store.name, store.store_id) for store in found), None)
+        matches = (store for store in self.connection.key_stores.all() if (store.name, store.cluster_id) == wanted)
+        return next((_creation_results(store.name, store.store_id) for store in matches), None)
 
     def _give_password(self, passwords: NewPasswords, step: Step, _: StepResults) -> Wait[StepResults]:
-        self._changes.give_password(_store_id(step), (yield from self._password(passwords, step)))
+        self._changes.give_password(_store_id(step), (yield from self._password_for_kms(passwords, step)))
         self._record_error(step, "")
         return {}
 
@@ -476,20 +527,20 @@ class KeyStores(Service):
 
     def _disconnect(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield from ()
-        self._record_error(step, self._store(step).error)
+        self._record_error(step, self._read_store(step).error)
         self._changes.disconnect(_store_id(step))
         return {}
 
-    def _wait(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _wait_for_state(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Wait for a state; raises OperationFailed if the connection fails, because then a new plan is needed."""
-        ends = (CONNECTED, FAILED) if WaitInputs.of(step.inputs).state == CONNECTED else (DISCONNECTED,)
+        final_states = (CONNECTED, FAILED) if WaitInputs.of(step.inputs).state == CONNECTED else (DISCONNECTED,)
         store = yield from until(
-            lambda: self._store(step),
-            lambda store: store.state in ends,
+            lambda: self._read_store(step),
+            lambda store: store.state in final_states,
             lambda store: f"{store.name} is {store.state}",
             clock=self.clock,
             every=self.connection.poll_interval,
-            limit=_LIMIT,
+            limit=_STATE_TIMEOUT,
         )
         if store.state == FAILED:
             raise OperationFailed(f"KMS cannot connect {store.name}", cause(store.error), after_failure(store))
@@ -503,38 +554,39 @@ class KeyStores(Service):
     def _find_deletion(self, step: Step, _: StepResults) -> StepResults | None:
         return None if any(store.store_id == _store_id(step) for store in self.connection.key_stores.all()) else {}
 
-    def _is(self, step: Step, *states: str) -> StepResults | None:
-        return {} if self._store(step).state in states else None
+    def _done_if_in_state(self, step: Step, *states: str) -> StepResults | None:
+        return {} if self._read_store(step).state in states else None
 
-    def _store(self, step: Step) -> KeyStore:
+    def _read_store(self, step: Step) -> KeyStore:
         return self._checks.find(_store_id(step))
 
     def _record_error(self, step: Step, code: str) -> None:
+        """Note the key store's ConnectionErrorCode in the journal for `last_error`; an empty code clears it."""
         self.journal.append(_ERROR_RECORD, {"store": _store_id(step), "code": code})
 
 
-def _waivable(required: Sequence[Precondition]) -> tuple[Precondition, ...]:
-    """Return the requirements, which the operator can leave for KMS to judge."""
-    return tuple(replace(each, waiver="--allow-failure") for each in required)
+def _make_waivable(required: Sequence[Precondition]) -> tuple[Precondition, ...]:
+    """Let `--allow-failure` override these requirements, which leaves the decision to KMS."""
+    return tuple(replace(requirement, waiver="--allow-failure") for requirement in required)
 
 
-def _repair_warnings(code: str, to: Cluster | None) -> Iterator[str]:
-    if code:
-        advice = "; first " + KEY_STORE_ERRORS[code].repair if code in BY_HAND else ""
-        yield f"the last connection failed with {cause(code)}" + advice
-    if to:
-        yield f"only keys that {to.cluster_id} holds will work; afterwards run: " + Command(
+def _repair_warnings(error_code: str, new_cluster: Cluster | None) -> Iterator[str]:
+    if error_code:
+        advice = "; first " + KEY_STORE_ERRORS[error_code].repair if error_code in BY_HAND else ""
+        yield f"the last connection failed with {cause(error_code)}" + advice
+    if new_cluster:
+        yield f"only keys that {new_cluster.cluster_id} holds will work; afterwards run: " + Command(
             "kms key list", cluster=None, options={"--compare": True}
         )
 
 
 def login_step(access: AdminAccess) -> Step:
-    """Log the admin in once, so that an outage does not begin with a password that turns out to be wrong."""
+    """Return a step that tests the admin's login, so that a wrong password shows before the outage begins."""
     return access.step(ClusterAction.PROVE_LOGIN, f"check that {access.admin} can log in", Effect.WAIT)
 
 
 def create_step(name: str, anchor: str, access: AdminAccess, *, typed: bool) -> Step:
-    """Create the key store, with the password that is typed or was just set."""
+    """Return the step that creates the key store, with a password that is typed or was just set."""
     says = f"create key store {name} on {access.cluster_id}, disconnected"
     inputs = NewStoreInputs(name=name, anchor=anchor), PasswordInputs(typed="yes" if typed else "")
     step = access.step(KmsAction.CREATE_STORE, says, Effect.CHANGE, *inputs)
@@ -542,26 +594,34 @@ def create_step(name: str, anchor: str, access: AdminAccess, *, typed: bool) -> 
 
 
 def give_password_step(store: KeyStore, access: AdminAccess, *, typed: bool) -> Step:
-    """Give KMS the password that is typed or was just set."""
+    """Return the step that gives KMS the password, which is typed or was just set."""
     says = f"give KMS the password of {KMS_USER}"
     inputs = PasswordInputs(typed="yes" if typed else "")
-    return _step(KmsAction.GIVE_PASSWORD, says, store, _UPDATE, access, inputs)
+    return _make_step(KmsAction.GIVE_PASSWORD, says, store, _UPDATE_PERMISSION, access, inputs)
 
 
 def move_step(store: KeyStore, cluster_id: str) -> Step:
-    """Make the key store use another cluster."""
-    return _step(KmsAction.MOVE_STORE, f"make {store.name} use {cluster_id}", store, _UPDATE, MoveInputs(to=cluster_id))
+    """Return the step that makes the key store use another cluster."""
+    return _make_step(
+        KmsAction.MOVE_STORE,
+        f"make {store.name} use {cluster_id}",
+        store,
+        _UPDATE_PERMISSION,
+        MoveInputs(to=cluster_id),
+    )
 
 
 def connect_steps(store: KeyStore) -> tuple[Step, ...]:
-    """Connect, and wait for the result."""
-    connect = _step(KmsAction.CONNECT_STORE, f"connect {store.name}", store, "kms:ConnectCustomKeyStore")
+    """Return the steps that connect the key store and wait for the result."""
+    connect = _make_step(KmsAction.CONNECT_STORE, f"connect {store.name}", store, "kms:ConnectCustomKeyStore")
     return connect, _wait_step(store, CONNECTED, "wait until it is connected, which can take 20 min")
 
 
 def disconnect_steps(store: KeyStore) -> tuple[Step, ...]:
-    """Disconnect, unless the state has changed since the plan was made, and wait for the result."""
-    disconnect = _step(KmsAction.DISCONNECT_STORE, f"disconnect {store.name}", store, "kms:DisconnectCustomKeyStore")
+    """Return the steps that disconnect the key store, unless its state has changed since planning, and wait."""
+    disconnect = _make_step(
+        KmsAction.DISCONNECT_STORE, f"disconnect {store.name}", store, "kms:DisconnectCustomKeyStore"
+    )
     unchanged = (has_state(store, store.state),)
     return replace(disconnect, preconditions=unchanged), _wait_step(
         store, DISCONNECTED, "wait until it is disconnected"
@@ -569,8 +629,10 @@ def disconnect_steps(store: KeyStore) -> tuple[Step, ...]:
 
 
 def delete_step(store: KeyStore) -> Step:
-    """Delete the key store."""
-    step = _step(KmsAction.DELETE_STORE, f"delete {store.name} ({store.store_id})", store, "kms:DeleteCustomKeyStore")
+    """Return the step that deletes the key store, which must be disconnected."""
+    step = _make_step(
+        KmsAction.DELETE_STORE, f"delete {store.name} ({store.store_id})", store, "kms:DeleteCustomKeyStore"
+    )
     disconnected = has_state(store, DISCONNECTED, fix=store_command("disconnect", store))
     return replace(step, effect=Effect.DESTROY, preconditions=(disconnected,))
 
@@ -585,9 +647,11 @@ def last_error(store: KeyStore, journal: Journal) -> str:
     return ""
 
 
-def _step(action: str, says: str, store: KeyStore, permission: str, *own: Inputs) -> Step:
+def _make_step(action: str, says: str, store: KeyStore, permission: str, *extra_inputs: Inputs) -> Step:
     inputs = {
-        name: text for each in (StoreInputs(store_id=store.store_id), *own) for name, text in each.stored().items()
+        name: text
+        for input_group in (StoreInputs(store_id=store.store_id), *extra_inputs)
+        for name, text in input_group.stored().items()
     }
     return Step(action=action, says=says, inputs=inputs, permissions=(permission,))
 
@@ -596,20 +660,25 @@ def _store_id(step: Step) -> str:
     return StoreInputs.of(step.inputs).store_id
 
 
-def _password_uses(step: Step, found: StepResults) -> Uses:
-    """Return what a step uses for its password; when resumed it sets that again, unless it is typed."""
+def _password_uses(step: Step, earlier_results: StepResults) -> Uses:
+    """Return the files and hosts that a step needs to get its password.
+
+    Unless the password is typed, they are the admin's, because a resumed step sets the password again.
+    """
     if PasswordInputs.of(step.inputs).typed:
         return Uses()
-    return admin_uses(step, found)
+    return admin_uses(step, earlier_results)
 
 
 def _wait_step(store: KeyStore, state: str, says: str) -> Step:
-    return replace(_step(KmsAction.WAIT_STORE, says, store, _DESCRIBE, WaitInputs(state=state)), effect=Effect.WAIT)
+    return replace(
+        _make_step(KmsAction.WAIT_STORE, says, store, _DESCRIBE_PERMISSION, WaitInputs(state=state)), effect=Effect.WAIT
+    )
 
 
 def repeat(_: Step, __: StepResults) -> None:
     """Report a step as not done, so that it runs again; this is for steps that can be repeated without harm."""
 
 
-def _new_store(name: str, store_id: str) -> StepResults:
+def _creation_results(name: str, store_id: str) -> StepResults:
     return {"key_store_id": store_id, "next": Command("kms store connect", name, cluster=None)}

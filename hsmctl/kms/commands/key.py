@@ -1,4 +1,9 @@
-"""`kms key list` and `usage`."""
+"""The commands `kms key list` and `kms key usage`, which only read.
+
+They cover KMS keys in CloudHSM key stores and KMS keys with imported material; `KmsKeyReader` fetches the data. A key
+of a key store has a backing key, the AES key in the cluster that holds its material. `--compare` finds backing keys
+that are missing, and orphans whose KMS key was deleted.
+"""
 
 from __future__ import annotations
 
@@ -35,19 +40,21 @@ def list_keys(session: Session, store: str | None, reach: AdminOptions, *, compa
     something could not be read.
     """
     use = session.connection.use
-    one = use(StoreChecks).find(store, reach.cluster) if store or reach.cluster or compare else None
-    if one and compare:
-        found = use(KmsKeyReader).compare(one, admin_access(session, reach, one.cluster_id))
+    key_store = use(StoreChecks).find(store, reach.cluster) if store or reach.cluster or compare else None
+    if key_store and compare:
+        key_list = use(KmsKeyReader).compare(key_store, admin_access(session, reach, key_store.cluster_id))
     else:
-        found = use(KmsKeyReader).list((one,) if one else session.connection.key_stores.all(), imported=one is None)
-    partial = found.unknown or any(entry.backing is Backing.UNKNOWN for entry in found.entries)
-    if any(each.problem for each in found.entries):
+        key_list = use(KmsKeyReader).list(
+            (key_store,) if key_store else session.connection.key_stores.all(), imported=key_store is None
+        )
+    is_partial = key_list.unknown or any(entry.backing is Backing.UNKNOWN for entry in key_list.entries)
+    if any(entry.problem for entry in key_list.entries):
         code = ExitCode.NO
-    elif partial:
+    elif is_partial:
         code = ExitCode.PARTIAL
     else:
         code = ExitCode.OK
-    return session.show(LIST, found, region=session.connection.account.region, warnings=found.unknown, code=code)
+    return session.show(LIST, key_list, region=session.connection.account.region, warnings=key_list.unknown, code=code)
 
 
 @verb("usage", "hsmctl -c prod kms key usage alias/orders --since 24h")
@@ -63,12 +70,14 @@ def usage(session: Session, kms_key: str, since: TimeOption.Value) -> int:
     now = session.connection.clock.now()
     if since.at(now) > now:
         raise UsageError(f"--since {instant(since.at(now))}", "it is in the future", "--since 24h")
-    found = use(KmsKeyReader).usage(use(KmsKeyReader).find(kms_key), since.at(now))
-    code = ExitCode.PARTIAL if found.unknown else ExitCode.OK
-    return session.show(USAGE, found, region=session.connection.account.region, warnings=found.unknown, code=code)
+    key_usage = use(KmsKeyReader).usage(use(KmsKeyReader).find(kms_key), since.at(now))
+    code = ExitCode.PARTIAL if key_usage.unknown else ExitCode.OK
+    return session.show(
+        USAGE, key_usage, region=session.connection.account.region, warnings=key_usage.unknown, code=code
+    )
 
 
-def _list_lines(found: KmsKeyList, page: Page) -> Iterator[str]:
+def _list_lines(key_list: KmsKeyList, page: Page) -> Iterator[str]:
     columns: tuple[Column[KmsKeyEntry], ...] = (
         Column(title="KEY", cell=lambda row: row.name, shrinks=True),
         Column(title="STATE", cell=lambda row: f"{row.mark.glyph} {row.state}"),
@@ -80,14 +89,14 @@ def _list_lines(found: KmsKeyList, page: Page) -> Iterator[str]:
         Column(title="TYPE", cell=lambda row: row.key.spec if row.key else "", wide=True),
         Column(title="DESCRIPTION", cell=lambda row: row.key.description if row.key else "", wide=True),
     )
-    yield from table(columns, found.entries, wide=page.wide, width=page.width)
-    for entry in found.entries:
+    yield from table(columns, key_list.entries, wide=page.wide, width=page.width)
+    for entry in key_list.entries:
         if entry.problem:
             yield from ("", f"{entry.name}: {entry.problem}")
             yield from advice_lines("  next: ", entry.fix or "")
 
 
-def _usage_lines(found: KmsKeyUsage, page: Page) -> Iterator[str]:
+def _usage_lines(key_usage: KmsKeyUsage, page: Page) -> Iterator[str]:
     columns: tuple[Column[KeyCaller], ...] = (
         Column(title="CALLER", cell=lambda row: row.who, shrinks=True),
         Column(title="THROUGH", cell=lambda row: row.through or "", shrinks=True),
@@ -96,26 +105,32 @@ def _usage_lines(found: KmsKeyUsage, page: Page) -> Iterator[str]:
         Column(title="REFUSED", cell=lambda row: f"{row.refused:,}" if row.refused else "", right=True),
         Column(title="LAST", cell=lambda row: instant(row.last)),
     )
-    number = len({row.who for row in found.callers})
-    seen = f"{number} since {instant(found.since)}; CloudTrail can lag by several minutes" if found.since else "UNKNOWN"
-    last = str(found.last_use or "UNKNOWN")
-    yield from details([("key", found.key.arn), ("state", found.key.state), ("last use", last), ("callers", seen)])
-    if found.callers:
-        yield from ("", *table(columns, found.callers, wide=page.wide, width=page.width))
+    caller_count = len({row.who for row in key_usage.callers})
+    callers_text = (
+        f"{caller_count} since {instant(key_usage.since)}; CloudTrail can lag by several minutes"
+        if key_usage.since
+        else "UNKNOWN"
+    )
+    last_use = str(key_usage.last_use or "UNKNOWN")
+    yield from details(
+        [("key", key_usage.key.arn), ("state", key_usage.key.state), ("last use", last_use), ("callers", callers_text)]
+    )
+    if key_usage.callers:
+        yield from ("", *table(columns, key_usage.callers, wide=page.wide, width=page.width))
 
 
 LIST: View[KmsKeyList] = View(
     schema="kms.key.list@1",
     document=KmsKeyList,
     lines=_list_lines,
-    names=lambda found: [entry.key_id for entry in found.entries if entry.key],
-    items=lambda found: found.entries,
+    names=lambda key_list: [entry.key_id for entry in key_list.entries if entry.key],
+    items=lambda key_list: key_list.entries,
     nothing="no KMS keys in CloudHSM key stores or with imported key material",
 )
 USAGE: View[KmsKeyUsage] = View(
     schema="kms.key.usage@1",
     document=KmsKeyUsage,
     lines=_usage_lines,
-    names=lambda found: dict.fromkeys(row.who for row in found.callers),
+    names=lambda key_usage: dict.fromkeys(row.who for row in key_usage.callers),
 )
 verbs = (list_keys, usage)

@@ -1,4 +1,9 @@
-"""`kms key create`, `import`, `enable`, `disable`, `delete` and `undelete`."""
+"""The commands that change KMS keys: `kms key create`, `import`, `enable`, `disable`, `delete` and `undelete`.
+
+Each passes `run_change` a function that builds a plan with `KmsKeys` or `KmsImport`. `run_change` shows the plan, asks
+for confirmation and runs it. A waiver is an option, such as `--now REASON`, that overrides one safety check of the
+plan; `run_waived` applies those.
+"""
 
 from __future__ import annotations
 
@@ -33,12 +38,12 @@ _key_argument = click.argument("kms_key")
 
 
 def _new_key_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options of a new KMS key; the command gets them as `new`."""
+    """Add the options that describe a new KMS key; the command gets their values as the parameter `new`."""
 
     @functools.wraps(function)
     def call(*values: object, alias: str, description: str, policy: str, tag: tuple[str, ...], **named: object) -> int:
         alias = alias and alias_name(alias)
-        policy = policy and _policy(Path(policy))
+        policy = policy and _read_policy(Path(policy))
         new = NewKmsKey(alias=alias, description=description, policy=policy, tags=parse_tags(tag))
         return function(*values, new=new, **named)
 
@@ -99,14 +104,14 @@ def import_key(
         raise UsageError("--into", "--for, --alias, --description, --policy and --tag are for new keys", "omit them")
     use = session.connection.use
     name = choice.key_name(key)
-    end = _expiry(expires, session.connection.clock.now())
+    expiry = _parse_expiry(expires, session.connection.clock.now())
 
     def plan() -> Plan:
         target = None if into is None else use(KmsKeyReader).find(into)
-        found = use(KmsImport).source(choice.single_token(name.uri), name, choice.seconds)
+        source = use(KmsImport).source(choice.single_token(name.uri), name, choice.seconds)
         if target:
-            return use(KmsImport).into(found, target, end)
-        return use(KmsImport).into_new(found, new, purpose, end)
+            return use(KmsImport).into(source, target, expiry)
+        return use(KmsImport).into_new(source, new, purpose, expiry)
 
     return run_change(session, options, plan)
 
@@ -150,22 +155,26 @@ def undelete(session: Session, kms_key: str, options: ChangeOptions) -> int:
     return run_change(session, options, lambda: use(KmsKeys).undelete(use(KmsKeyReader).find(kms_key)))
 
 
-def _expiry(text: str, now: datetime) -> datetime | None:
-    """The typed expiry. Only days and hours count: 90 and 6m would be taken as seconds and minutes."""
+def _parse_expiry(text: str, now: datetime) -> datetime | None:
+    """Parse the value of `--expires`; return None for `never`.
+
+    A duration must be in days or hours, because `90` and `6m` would be taken as seconds and minutes.
+    """
     if text.strip().lower() == "never":
         return None
     invalid = UsageError(f"--expires {text}", "it is not a time such as 90d, 2027-06-30 or never", "--expires 365d")
     try:
         value = TimeOption().convert(text, None, None)
-        end = value.moment or now + (value.ago or timedelta())
+        expiry = value.moment or now + (value.ago or timedelta())
     except (click.BadParameter, OverflowError) as error:
         raise invalid from error
     if value.moment is None and not text.strip().endswith(("d", "h")):
         raise invalid
-    return end.replace(second=0, microsecond=0)
+    return expiry.replace(second=0, microsecond=0)
 
 
-def _policy(path: Path) -> str:
+def _read_policy(path: Path) -> str:
+    """Read a key policy from a file, and return it as one line of JSON; raise UsageError if it is not a policy."""
     try:
         document = json.loads(read_text(path, _LONGEST_POLICY))
     except OSError as error:

@@ -1,4 +1,7 @@
-"""The noun `kms`."""
+"""The command group `kms`, with its subgroups `store` and `key` and the command `kms choose`.
+
+The command tree loads `noun`, which collects the commands (`verbs`) of the other modules in this folder.
+"""
 
 from __future__ import annotations
 

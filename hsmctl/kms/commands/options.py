@@ -1,4 +1,8 @@
-"""Options that several commands of `kms` have."""
+"""The options and helpers that several `kms` commands share.
+
+A waiver is an option, such as `--allow-outage REASON`, with which the operator overrides one safety check of a plan. A
+command declares it with `waiver`, and runs its plan with `run_waived`.
+"""
 
 from __future__ import annotations
 
@@ -37,12 +41,19 @@ def waiver(option: str) -> Callable[[Callable[..., int]], Callable[..., int]]:
     return click.option(option, metavar="REASON", default="", help=_WAIVERS[option])
 
 
-def run_waived(session: Session, options: ChangeOptions, reasons: Mapping[str, str], make: Callable[[], Plan]) -> int:
-    """Run a change with the checks waived for which a reason was typed."""
+def run_waived(
+    session: Session, options: ChangeOptions, reasons: Mapping[str, str], make_plan: Callable[[], Plan]
+) -> int:
+    """Plan and run a change, overriding each check whose waiver option was given a reason.
+
+    Args:
+        reasons: The values of the waiver options, by parameter name, such as `allow_outage`.
+        make_plan: The function that builds the plan.
+    """
     by_option = {f"--{name.replace('_', '-')}": reason.strip() for name, reason in reasons.items()}
-    return run_change(session, options, lambda: make().waiving(by_option))
+    return run_change(session, options, lambda: make_plan().waiving(by_option))
 
 
-def admin_access(session: Session, reach: AdminOptions, cluster_id: str) -> AdminAccess:
-    """Return how an admin reaches the cluster. No client host is asked yet, because none may be needed."""
-    return reach.access(session, cluster_id, reach.client or "")
+def admin_access(session: Session, admin_options: AdminOptions, cluster_id: str) -> AdminAccess:
+    """Return how to log in to the cluster as an admin. No client host is contacted yet, as none may be needed."""
+    return admin_options.access(session, cluster_id, admin_options.client or "")

@@ -1,4 +1,9 @@
-"""`kms store list`, `show` and `preflight`."""
+"""The commands `kms store list`, `kms store show` and `kms store preflight`, which only read.
+
+A key store is a KMS custom key store that keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user
+kmsuser. `StoreChecks` evaluates what KMS requires of that cluster. This module converts the results to rows, which are
+printed as text or JSON, and chooses the exit code.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +35,7 @@ _NOT_CHECKED = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyStoreRow:
-    """A key store."""
+    """One key store in the output, with an explanation if its connection has failed."""
 
     store_id: str
     name: str
@@ -40,6 +45,7 @@ class KeyStoreRow:
     error: str | None
     """AWS's ConnectionErrorCode."""
     cause: str | None
+    """What the error code means."""
     repair: str | None
     """The steps that AWS documents for this error."""
     next: str | None
@@ -48,12 +54,13 @@ class KeyStoreRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequirementRow:
-    """A requirement of KMS."""
+    """One requirement that KMS has of a cluster, and whether it is met."""
 
     what: str
     result: str
     """met, not met or unknown."""
     grade: str
+    """How the result is known: proved, reported or inferred."""
     why: str | None
     fix: str | None
     problem: str | None = None
@@ -85,7 +92,7 @@ def list_stores(session: Session, only_cluster: str | None) -> int:
     Exit 1 if a key store has failed.
     """
     connection = session.connection
-    rows = tuple(_row(store) for store in connection.key_stores.all() if only_cluster in (None, store.cluster_id))
+    rows = tuple(_store_row(store) for store in connection.key_stores.all() if only_cluster in (None, store.cluster_id))
     code = ExitCode.NO if any(row.state == FAILED for row in rows) else ExitCode.OK
     return session.show(LIST, rows, region=connection.aws.plane.region, code=code)
 
@@ -101,11 +108,14 @@ def show(session: Session, store: str | None, client: str | None) -> int:
     is not met, 6 if one is unknown.
     """
     checks = session.connection.use(StoreChecks)
-    found = checks.find(store)
-    rows = tuple(map(_requirement, checks.of_store(found, client)))
-    code = ExitCode.NO if found.state == FAILED else _code(rows)
+    key_store = checks.find(store)
+    rows = tuple(map(_requirement_row, checks.of_store(key_store, client)))
+    code = ExitCode.NO if key_store.state == FAILED else _exit_code(rows)
     return session.show(
-        SHOW, KeyStoreShown(store=_row(found), requirements=rows), region=session.connection.account.region, code=code
+        SHOW,
+        KeyStoreShown(store=_store_row(key_store), requirements=rows),
+        region=session.connection.account.region,
+        code=code,
     )
 
 
@@ -119,40 +129,45 @@ def preflight(session: Session, cluster: str | None, client: str | None, ca: str
 
     Exit 1 if a requirement is not met, 6 if one is unknown.
     """
-    found = session.connection.account.only(cluster)
-    rows = tuple(map(_requirement, session.connection.use(StoreChecks).preflight(found, client, ca)))
-    shown = StorePreflight(cluster_id=found.cluster_id, requirements=rows)
-    return session.show(PREFLIGHT, shown, region=found.region, code=_code(rows))
+    selected_cluster = session.connection.account.only(cluster)
+    rows = tuple(map(_requirement_row, session.connection.use(StoreChecks).preflight(selected_cluster, client, ca)))
+    shown = StorePreflight(cluster_id=selected_cluster.cluster_id, requirements=rows)
+    return session.show(PREFLIGHT, shown, region=selected_cluster.region, code=_exit_code(rows))
 
 
-def _row(store: KeyStore) -> KeyStoreRow:
-    known = KEY_STORE_ERRORS.get(store.error)
+def _store_row(store: KeyStore) -> KeyStoreRow:
+    explanation = KEY_STORE_ERRORS.get(store.error)
     return KeyStoreRow(
         store_id=store.store_id,
         name=store.name,
         cluster_id=store.cluster_id,
         state=store.state,
         error=store.error or None,
-        cause=known.means if known else None,
-        repair=known.next if known else None,
+        cause=explanation.means if explanation else None,
+        repair=explanation.next if explanation else None,
         next=next_command(store) or None,
     )
 
 
-def _requirement(each: Precondition) -> RequirementRow:
-    if each.holds:
+def _requirement_row(requirement: Precondition) -> RequirementRow:
+    if requirement.holds:
         result = "met"
-    elif each.unknown:
+    elif requirement.unknown:
         result = "unknown"
     else:
         result = "not met"
-    fix, problem = (None, None) if each.holds else (each.fix, each.refusal)
+    fix, problem = (None, None) if requirement.holds else (requirement.fix, requirement.refusal)
     return RequirementRow(
-        what=each.what, result=result, grade=each.grade, why=each.why or None, fix=fix, problem=problem
+        what=requirement.what,
+        result=result,
+        grade=requirement.grade,
+        why=requirement.why or None,
+        fix=fix,
+        problem=problem,
     )
 
 
-def _code(rows: Sequence[RequirementRow]) -> ExitCode:
+def _exit_code(rows: Sequence[RequirementRow]) -> ExitCode:
     results = {row.result for row in rows}
     if "not met" in results:
         return ExitCode.NO
@@ -161,14 +176,14 @@ def _code(rows: Sequence[RequirementRow]) -> ExitCode:
     return ExitCode.OK
 
 
-def _state(row: KeyStoreRow) -> str:
+def _state_text(row: KeyStoreRow) -> str:
     return f"{KeyStoreState(row.state).mark.glyph} {row.state}"
 
 
 def _list_lines(rows: tuple[KeyStoreRow, ...], page: Page) -> Iterator[str]:
     columns: tuple[Column[KeyStoreRow], ...] = (
         Column(title="NAME", cell=lambda row: row.name, shrinks=True),
-        Column(title="STATE", cell=_state),
+        Column(title="STATE", cell=_state_text),
         Column(title="CLUSTER", cell=lambda row: row.cluster_id, shrinks=True),
         Column(title="ID", cell=lambda row: row.store_id, shrinks=True),
     )
@@ -181,7 +196,7 @@ def _list_lines(rows: tuple[KeyStoreRow, ...], page: Page) -> Iterator[str]:
 
 def _show_lines(shown: KeyStoreShown, page: Page) -> list[str]:
     row = shown.store
-    names = {"key store": row.name, "id": row.store_id, "cluster": row.cluster_id, "state": _state(row)}
+    names = {"key store": row.name, "id": row.store_id, "cluster": row.cluster_id, "state": _state_text(row)}
     failure = {"error": row.error, "cause": row.cause, "repair": row.repair, "next": row.next}
     pairs = [(name, value or "") for name, value in (names | failure).items()]
     return [*details(pairs), "", *_requirement_lines(shown.requirements, page)]

@@ -1,4 +1,10 @@
-"""`kms store create`, `connect`, `disconnect`, `repair` and `delete`."""
+"""The commands that change a KMS key store: `kms store create`, `connect`, `disconnect`, `repair` and `delete`.
+
+A key store keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user kmsuser. Each command builds a
+plan with `KeyStores`, which `run_change` or `run_waived` shows, has confirmed and runs. `@waiver` adds an option that
+overrides a safety check, and its reason arrives in `**why`. `@through()` adds the options for the admin's login, which
+arrive in `reach`.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +22,7 @@ from hsmctl.kms.rules.store import KmsPassword
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.kms.stores import KeyStores
 
-_ask_password = click.option(
+_ask_password_option = click.option(
     "--ask-password",
     cls=Rare,
     is_flag=True,
@@ -27,7 +33,7 @@ _ask_password = click.option(
 @verb("create", "hsmctl --lab kms store create orders --dry-run", "hsmctl -c prod kms store create orders")
 @click.argument("name")
 @ca_option
-@_ask_password
+@_ask_password_option
 @through()
 @waiver("--allow-failure")
 @changes
@@ -80,7 +86,7 @@ def disconnect(session: Session, store: str | None, options: ChangeOptions, **wh
     "--to-cluster", metavar="ID", type=Completed("cluster"), help="Use this clone of the cluster from now on."
 )
 @click.option("--new-password", is_flag=True, help="Set a random password for kmsuser, whatever the error is.")
-@_ask_password
+@_ask_password_option
 @through()
 @waiver("--allow-failure")
 @waiver("--allow-outage")
@@ -113,10 +119,10 @@ def repair(
 
     def plan() -> Plan:
         connection = session.connection
-        found = connection.use(StoreChecks).find(store, reach.cluster)
-        to = connection.account.cluster(session.cluster_id(to_cluster)) if to_cluster else None
-        access = admin_access(session, reach, (to or found).cluster_id)
-        return connection.use(KeyStores).repair(found, access, password, to)
+        key_store = connection.use(StoreChecks).find(store, reach.cluster)
+        new_cluster = connection.account.cluster(session.cluster_id(to_cluster)) if to_cluster else None
+        access = admin_access(session, reach, (new_cluster or key_store).cluster_id)
+        return connection.use(KeyStores).repair(key_store, access, password, new_cluster)
 
     return run_waived(session, options, why, plan)
 

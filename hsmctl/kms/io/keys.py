@@ -1,7 +1,8 @@
-"""Reads and changes KMS keys.
+"""Wraps the AWS KMS API calls that read and change keys, for the `kms key` commands.
 
-Every method raises Denied if IAM or a key policy refuses, Conflict if the service refuses, and Unreachable without an
-answer. A change without an answer may have happened.
+`translated` converts boto3's errors: every method raises Denied if IAM or a key policy refuses, Conflict if the service
+refuses, and Unreachable if no response arrives. Changes go through `changing_client`, which never retries, because a
+change without a response may still have happened.
 """
 
 from __future__ import annotations
@@ -22,58 +23,62 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ImportParameters:
-    """The RSA public key of KMS for one import, and the token that belongs to it."""
+    """The RSA public key with which KMS wants the material wrapped, and the import token that goes with it."""
 
     modulus: bytes
     exponent: bytes
     token: bytes = field(repr=False)
 
 
-_WRAPPING_KEY = "RSA_4096"
+_WRAPPING_KEY_SPEC = "RSA_4096"
 
 
 class AwsKmsKeys(Service):
-    """The KMS keys of the account; each change is sent only once."""
+    """Reads and changes the KMS keys of the account. Each change is sent only once."""
 
     def ids(self) -> Sequence[str]:
-        """The ids of all keys."""
+        """Return the ids of all keys in the region."""
         with translated("kms:ListKeys"):
-            return [row["KeyId"] for row in self._rows("list_keys", "Keys", Limit=1000)]
+            return [row["KeyId"] for row in self._list_all("list_keys", "Keys", Limit=1000)]
 
     def aliases(self) -> Mapping[str, str]:
-        """The id of the key of each alias."""
+        """Return the id of the target key of each alias, by alias name."""
         with translated("kms:ListAliases"):
-            rows = self._rows("list_aliases", "Aliases", Limit=100)
+            rows = self._list_all("list_aliases", "Aliases", Limit=100)
         return {row["AliasName"]: row["TargetKeyId"] for row in rows if row.get("TargetKeyId")}
 
     def describe(self, name: str) -> KmsKey | None:
-        """The key with this id, ARN or alias, without its aliases; None if KMS says that it does not exist."""
+        """Return the key with this id, ARN or alias, or None if it does not exist. Its `aliases` stay empty."""
         with translated("kms:DescribeKey"):
             try:
-                return _key(self.aws.client("kms").describe_key(KeyId=name)["KeyMetadata"])
+                return _parse_key(self.aws.client("kms").describe_key(KeyId=name)["KeyMetadata"])
             except self.aws.client("kms").exceptions.NotFoundException:
                 return None
 
     def tags(self, key_id: str) -> Mapping[str, str]:
-        """The tags of a key."""
+        """Return the tags of a key."""
         with translated("kms:ListResourceTags"):
-            return {row["TagKey"]: row["TagValue"] for row in self._rows("list_resource_tags", "Tags", KeyId=key_id)}
+            return {
+                row["TagKey"]: row["TagValue"] for row in self._list_all("list_resource_tags", "Tags", KeyId=key_id)
+            }
 
     def last_use(self, key_id: str) -> LastUse:
-        """The last successful cryptographic operation."""
+        """Return the last successful cryptographic operation with the key, as KMS has recorded it."""
         with translated("kms:GetKeyLastUsage"):
-            answer = self.aws.client("kms").get_key_last_usage(KeyId=key_id)
-        last = answer.get("KeyLastUsage", {})
-        since = answer["TrackingStartDate"].astimezone(UTC)
-        return LastUse(at=_time(last, "Timestamp"), operation=last.get("Operation"), recorded_since=since)
+            response = self.aws.client("kms").get_key_last_usage(KeyId=key_id)
+        last_usage = response.get("KeyLastUsage", {})
+        since = response["TrackingStartDate"].astimezone(UTC)
+        return LastUse(
+            at=_optional_time(last_usage, "Timestamp"), operation=last_usage.get("Operation"), recorded_since=since
+        )
 
     def public_key(self, key_id: str) -> bytes:
-        """The public key, DER."""
+        """Return the public key of an asymmetric key, as DER."""
         with translated("kms:GetPublicKey"):
             return bytes(self.aws.client("kms").get_public_key(KeyId=key_id)["PublicKey"])
 
     def create(self, new: NewKmsKey) -> str:
-        """Create a key without its alias; returns its id."""
+        """Create a key, but not its alias, and return its id."""
         optional = {"Description": new.description, "Policy": new.policy, "CustomKeyStoreId": new.store_id}
         with translated("kms:CreateKey"):
             answer = self.aws.changing_client("kms").create_key(
@@ -101,32 +106,32 @@ class AwsKmsKeys(Service):
             self.aws.changing_client("kms").disable_key(KeyId=key_id)
 
     def schedule_deletion(self, key_id: str, days: int) -> datetime | None:
-        """Have a key deleted after a waiting period; returns its end, if KMS knows it."""
+        """Schedule the key's deletion after a waiting period, and return the deletion date if KMS reports one."""
         with translated("kms:ScheduleKeyDeletion"):
-            return _time(
+            return _optional_time(
                 self.aws.changing_client("kms").schedule_key_deletion(KeyId=key_id, PendingWindowInDays=days),
                 "DeletionDate",
             )
 
     def cancel_deletion(self, key_id: str) -> None:
-        """End the waiting period; the key is then disabled."""
+        """Cancel a scheduled deletion; the key is then disabled."""
         with translated("kms:CancelKeyDeletion"):
             self.aws.changing_client("kms").cancel_key_deletion(KeyId=key_id)
 
     def import_parameters(self, key_id: str, algorithm: str) -> ImportParameters:
-        """A new wrapping key of KMS for this WrappingAlgorithm."""
+        """Request a new wrapping key and import token from KMS for this WrappingAlgorithm."""
         from cryptography.hazmat.primitives.serialization import load_der_public_key
 
         with translated("kms:GetParametersForImport"):
             answer = self.aws.changing_client("kms").get_parameters_for_import(
-                KeyId=key_id, WrappingAlgorithm=algorithm, WrappingKeySpec=_WRAPPING_KEY
+                KeyId=key_id, WrappingAlgorithm=algorithm, WrappingKeySpec=_WRAPPING_KEY_SPEC
             )
         numbers = cast("RSAPublicKey", load_der_public_key(answer["PublicKey"])).public_numbers()
         modulus, exponent = (number.to_bytes((number.bit_length() + 7) // 8) for number in (numbers.n, numbers.e))
         return ImportParameters(modulus=modulus, exponent=exponent, token=answer["ImportToken"])
 
     def import_material(self, key_id: str, token: bytes, wrapped: bytes, expires: datetime | None) -> None:
-        """Import wrapped key material."""
+        """Import wrapped key material, which never expires if `expires` is None."""
         with translated("kms:ImportKeyMaterial"):
             self.aws.changing_client("kms").import_key_material(
                 KeyId=key_id,
@@ -136,30 +141,33 @@ class AwsKmsKeys(Service):
                 **({"ValidTo": expires} if expires else {}),
             )
 
-    def _rows(self, operation: str, member: str, **asked: object) -> list[dict[str, str]]:
+    def _list_all(self, operation: str, member: str, **parameters: object) -> list[dict[str, str]]:
+        """Call a paginated operation, and return the items under `member` from all its pages."""
         return [
-            row for page in self.aws.client("kms").get_paginator(operation).paginate(**asked) for row in page[member]
+            row
+            for page in self.aws.client("kms").get_paginator(operation).paginate(**parameters)
+            for row in page[member]
         ]
 
 
-def _key(raw: Mapping[str, Any]) -> KmsKey:
+def _parse_key(metadata: Mapping[str, Any]) -> KmsKey:
     return KmsKey(
-        key_id=raw["KeyId"],
-        arn=raw["Arn"],
-        state=raw.get("KeyState", ""),
-        origin=raw.get("Origin", ""),
-        spec=raw.get("KeySpec", ""),
-        usage=raw.get("KeyUsage", ""),
-        created=raw["CreationDate"].astimezone(UTC),
-        description=raw.get("Description", ""),
-        store_id=raw.get("CustomKeyStoreId"),
-        cluster_id=raw.get("CloudHsmClusterId"),
-        deletion=_time(raw, "DeletionDate"),
-        expires=_time(raw, "ValidTo"),
+        key_id=metadata["KeyId"],
+        arn=metadata["Arn"],
+        state=metadata.get("KeyState", ""),
+        origin=metadata.get("Origin", ""),
+        spec=metadata.get("KeySpec", ""),
+        usage=metadata.get("KeyUsage", ""),
+        created=metadata["CreationDate"].astimezone(UTC),
+        description=metadata.get("Description", ""),
+        store_id=metadata.get("CustomKeyStoreId"),
+        cluster_id=metadata.get("CloudHsmClusterId"),
+        deletion=_optional_time(metadata, "DeletionDate"),
+        expires=_optional_time(metadata, "ValidTo"),
     )
 
 
-def _time(raw: Mapping[str, Any], member: str) -> datetime | None:
+def _optional_time(raw: Mapping[str, Any], member: str) -> datetime | None:
     if member not in raw:
         return None
     moment: datetime = raw[member]

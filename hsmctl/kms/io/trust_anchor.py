@@ -1,4 +1,8 @@
-"""Reads the customer CA's certificate in the form that KMS takes as the trust anchor of a key store."""
+"""Reads the customer CA's certificate in the form that KMS takes as the trust anchor of a key store.
+
+The customer CA is the one that signed the cluster's certificate at initialization. `kms store preflight` and `kms store
+create` use this module to reject a wrong file before KMS sees it.
+"""
 
 from __future__ import annotations
 
@@ -16,16 +20,18 @@ _FIX = "--ca FILE, with the certificate that the cluster was initialized with"
 
 
 def read_trust_anchor(path: Path | None, cluster: Cluster) -> str:
-    """The certificates of the file, PEM. Anything else in it, such as a private key, is left out.
+    """Return the certificates in the file as PEM, without anything else in it, such as a private key.
 
-    Raises:
-        Conflict: the file cannot be read, is not the cluster's CA, or is too long for KMS.
+    Raises Conflict if the cluster has no certificate yet, or if the file cannot be read, is not the cluster's CA, or is
+    too long for KMS.
     """
     if not cluster.certificates.cluster:
         raise Conflict(cluster.cluster_id, "it has no certificate yet", next_command(cluster))
     text = CustomerCas(path).own()
     issuing_ca(text, cluster, _FIX)
-    anchor = "".join(each.public_bytes(Encoding.PEM).decode() for each in load_pem_x509_certificates(text.encode()))
+    anchor = "".join(
+        certificate.public_bytes(Encoding.PEM).decode() for certificate in load_pem_x509_certificates(text.encode())
+    )
     if len(anchor) > KMS_LIMIT:
         raise Conflict(str(path), f"it has {len(anchor)} characters, and KMS takes at most {KMS_LIMIT}", _FIX)
     return anchor

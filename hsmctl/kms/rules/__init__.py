@@ -1,1 +1,1 @@
-"""Values and decisions about KMS key stores and keys."""
+"""Data classes and checks for KMS key stores and keys, without any I/O."""

@@ -1,4 +1,7 @@
-"""The kinds of steps in the plans of this area."""
+"""Names the kinds of steps in the plans of the `kms` commands.
+
+Each step of a plan has one action, by which `kms/playbook.py` finds the function that performs it.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from enum import StrEnum
 
 
 class KmsAction(StrEnum):
-    """The steps that change key stores and KMS keys; the journal stores these words."""
+    """The actions on key stores and KMS keys. The journal stores the values, so they must not change."""
 
     SET_KMS_USER = "set-kmsuser-password"
     CREATE_STORE = "create-key-store"

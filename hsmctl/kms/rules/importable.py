@@ -1,4 +1,8 @@
-"""Which keys of a token KMS can import, and as what (KMS API reference: CreateKey, ImportKeyMaterial)."""
+"""Decides whether a key on a PKCS#11 token can be imported into KMS, and with which KeySpec and KeyUsage.
+
+`key_import.py` calls these functions while it plans `kms key import`. A purpose is a value of that command's option
+`--for`, such as `sign`. The rules follow CreateKey and ImportKeyMaterial in the KMS API reference.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +17,7 @@ from hsmctl.kms.rules.key import ENCRYPTION, SYMMETRIC
 from hsmctl.token.rules.key import Key
 
 LONGEST_LIFE = timedelta(days=365)
+"""How far in the future imported material may expire, unless it never does."""
 USAGES: Mapping[str, tuple[str, str]] = {
     "data": (ENCRYPTION, "decrypt"),
     "sign": ("SIGN_VERIFY", "sign"),
@@ -31,11 +36,7 @@ _SPECS: Mapping[str, tuple[str, tuple[str, ...]]] = {
 
 
 def key_spec(key: Key) -> str:
-    """The KeySpec of a token's key in KMS.
-
-    Raises:
-        Conflict: there is none.
-    """
+    """Return the KMS KeySpec for a token's key; raise Conflict if KMS cannot import keys of its type."""
     if key.algorithm not in _SPECS:
         hint = f"choose a key of one of these types: {', '.join(_SPECS)}"
         raise Conflict(f"cannot import {key.identity} into KMS", f"its type is {key.algorithm}", hint)
@@ -43,29 +44,28 @@ def key_spec(key: Key) -> str:
 
 
 def key_usage(key: Key, purpose: str | None) -> str:
-    """The KeyUsage for a purpose; without one, for the only purpose that the key has on its token.
+    """Return the KMS KeyUsage for a purpose or, without one, for the only purpose that the key's attributes permit.
 
-    Raises:
-        UsageError: such a key cannot have this purpose, or the purpose is not clear.
+    Raises UsageError if a key of this type cannot have the purpose, or if the purpose is ambiguous.
     """
     possible = _SPECS[key.algorithm][1]
-    permitted = [each for each in possible if USAGES[each][1] in key.attributes] or possible
-    chosen = [purpose] if purpose else permitted
-    if len(chosen) > 1 or chosen[0] not in possible:
+    permitted = [candidate for candidate in possible if USAGES[candidate][1] in key.attributes] or possible
+    purposes = [purpose] if purpose else permitted
+    if len(purposes) > 1 or purposes[0] not in possible:
         why = f"a KMS {key.algorithm} key has exactly one purpose: {' or '.join(possible)}"
         raise UsageError(f"purpose of {key.identity}", why, f"--for {possible[0]}")
-    return USAGES[chosen[0]][0]
+    return USAGES[purposes[0]][0]
 
 
 def check_expiry(expires: datetime | None, now: datetime) -> None:
-    """Raise UsageError unless KMS accepts this end of the material's life."""
+    """Raise UsageError unless KMS accepts this expiry time for imported material; None means never."""
     if expires is not None and not now < expires <= now + LONGEST_LIFE:
         why = f"it must be within the next {LONGEST_LIFE.days} days"
         raise UsageError(f"expiry {instant(expires)}", why, "--expires 365d, or --expires never")
 
 
 def can_be_wrapped(key: Key) -> Precondition:
-    """Whether the token can wrap the key with the public key of KMS."""
+    """Return the precondition that the token can wrap the key with the public key of KMS."""
     why = ""
     if "extractable" not in key.attributes:
         why = "it is not extractable"

@@ -1,4 +1,8 @@
-"""KMS keys: their states and names, and what needs attention."""
+"""Data classes for KMS keys, and the parsing of their ids and aliases.
+
+`io/keys.py` fills a `KmsKey` from the responses of KMS, and the `kms key` commands list and change it. hsmctl manages
+two kinds of KMS key: those in a CloudHSM key store, and those with imported material.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from hsmctl.base.errors import UsageError
 SYMMETRIC = "SYMMETRIC_DEFAULT"
 ENCRYPTION = "ENCRYPT_DECRYPT"
 EXPIRY_WARNING = timedelta(days=14)
-"""How long before imported material expires it needs attention."""
+"""How long before the expiry of imported material `kms key list` starts to report it."""
 _KEY_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|mrk-[0-9a-f]{32}")
 _ALIAS = re.compile(r"alias/(?!aws/)[A-Za-z0-9/_-]{1,250}")
 
@@ -25,7 +29,7 @@ class KmsKeyState(StrEnum):
     ENABLED = "Enabled"
     DISABLED = "Disabled"
     UNAVAILABLE = "Unavailable"
-    """Its key store is disconnected."""
+    """The key's key store is disconnected."""
     PENDING_IMPORT = "PendingImport"
     PENDING_DELETION = "PendingDeletion"
 
@@ -39,7 +43,7 @@ class KmsOrigin(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KmsKey:
-    """A KMS key."""
+    """The metadata of a KMS key, as DescribeKey returns it, and its aliases."""
 
     key_id: str
     arn: str
@@ -59,7 +63,7 @@ class KmsKey:
 
     @property
     def name(self) -> str:
-        """Its first alias, else its id."""
+        """The name to show: the key's first alias, or else its id."""
         if self.aliases:
             return self.aliases[0]
         return self.key_id
@@ -67,7 +71,7 @@ class KmsKey:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NewKmsKey:
-    """A KMS key to create: in a key store, or without one for imported material."""
+    """The settings of a KMS key to create. With a `store_id` it is in that key store; without, it is for import."""
 
     alias: str = ""
     description: str = ""
@@ -80,10 +84,9 @@ class NewKmsKey:
 
 
 def key_reference(text: str) -> str:
-    """The id, ARN or alias as KMS takes it; `alias/` may be left out.
+    """Convert the operator's text to a key id, ARN or alias that KMS accepts; `alias/` may be left out.
 
-    Raises:
-        UsageError: the text is none of these.
+    Raises UsageError if the text is none of these.
     """
     if _KEY_ID.fullmatch(text.lower()):
         return text.lower()
@@ -93,11 +96,7 @@ def key_reference(text: str) -> str:
 
 
 def alias_name(text: str) -> str:
-    """The alias with its prefix `alias/`.
-
-    Raises:
-        UsageError: KMS does not accept it.
-    """
+    """Return the alias with the prefix `alias/`; raise UsageError if KMS would not accept it."""
     alias = f"alias/{text.removeprefix('alias/')}"
     if not _ALIAS.fullmatch(alias):
         why = "it must have 1 to 250 letters, digits, '/', '_' and '-', and must not begin with aws/"

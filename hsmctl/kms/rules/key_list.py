@@ -1,4 +1,9 @@
-"""KMS keys beside their backing keys, the AES keys in the cluster whose label is the ARN of a KMS key."""
+"""Builds the rows of `kms key list`, each with any problem and its fix.
+
+A KMS key in a CloudHSM key store has a backing key: an AES key in the cluster whose label is the KMS key's ARN.
+`key_reading.py` reads both sides, and uses these functions to report missing and orphaned backing keys, failed key
+stores, and imported material that expires.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +31,14 @@ class Backing(StrEnum):
     ORPHAN = "orphan"
     """The cluster has it, and KMS says that its KMS key does not exist."""
     ELSEWHERE = "elsewhere"
-    """Its KMS key is not one of this key store."""
+    """The backing key's KMS key belongs to another key store, account or region."""
     UNKNOWN = "unknown"
     NOT_COMPARED = "not compared"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KmsKeyEntry:
-    """A KMS key, its backing key, or both."""
+    """One row of the list: a KMS key, a backing key, or both."""
 
     arn: str
     key: KmsKey | None = None
@@ -57,7 +62,7 @@ class KmsKeyEntry:
 
     @property
     def state(self) -> str:
-        """The state of the KMS key."""
+        """The state of the KMS key or, for a backing key without one, `deleted` or `not listed`."""
         if self.key:
             return self.key.state
         if self.backing is Backing.ORPHAN:
@@ -66,7 +71,7 @@ class KmsKeyEntry:
 
     @property
     def mark(self) -> Mark:
-        """Its mark in lists."""
+        """The status symbol of the row."""
         if self.problem:
             return Mark.BAD if self.backing is Backing.MISSING else Mark.ATTENTION
         if self.backing is Backing.UNKNOWN:
@@ -75,7 +80,7 @@ class KmsKeyEntry:
 
     @property
     def ends(self) -> str:
-        """The day on which KMS deletes the key or its material."""
+        """The day on which KMS deletes the key or its material; empty if none is set."""
         day = self.key and (self.key.deletion or self.key.expires)
         if day:
             return f"{day:%Y-%m-%d}"
@@ -92,15 +97,18 @@ class KmsKeyList:
 
 
 def store_entry(key: KmsKey, store: KeyStore) -> KmsKeyEntry:
-    """The entry of a key of a key store. KMS can show it as Enabled although the key store has failed."""
+    """Return the row of a key in a key store.
+
+    A failed key store is reported as a problem, because KMS can still show its keys as Enabled.
+    """
     entry = KmsKeyEntry(arn=key.arn, key=key, store=store.name, backing=Backing.NOT_COMPARED)
     if store.state == FAILED:
         return replace(entry, problem="its key store has failed", fix=next_command(store))
     return entry
 
 
-def _renewal(key: KmsKey, imports: Sequence[Mapping[str, Any]]) -> Command:
-    """The import of the same material, with the key and cluster of the last one if the journal has it."""
+def _reimport_command(key: KmsKey, imports: Sequence[Mapping[str, Any]]) -> Command:
+    """Return the command that imports the material again, from the last source that the journal has, if any."""
     source: str = Blank("KEY")
     cluster_id = None
     for record in imports:
@@ -112,9 +120,13 @@ def _renewal(key: KmsKey, imports: Sequence[Mapping[str, Any]]) -> Command:
 
 
 def imported_entry(key: KmsKey, imports: Sequence[Mapping[str, Any]], now: datetime) -> KmsKeyEntry:
-    """The entry of a key with imported material; `imports` are records of the journal."""
+    """Return the row of an imported key, with a problem if its material is absent or expires soon.
+
+    Args:
+        imports: The journal's records of past imports, oldest first.
+    """
     entry = KmsKeyEntry(arn=key.arn, key=key)
-    fix = _renewal(key, imports)
+    fix = _reimport_command(key, imports)
     if key.state == KmsKeyState.PENDING_IMPORT:
         return replace(entry, problem="it has no key material: never imported, expired or deleted", fix=fix)
     if key.expires and not key.deletion and key.expires - now < EXPIRY_WARNING:
@@ -123,7 +135,12 @@ def imported_entry(key: KmsKey, imports: Sequence[Mapping[str, Any]], now: datet
 
 
 def compared(entry: KmsKeyEntry, references: Mapping[str, str], *, whole: bool) -> KmsKeyEntry:
-    """The entry with its backing key. `references` are by label; `whole` says that they are all of the cluster."""
+    """Return the row with the state of its backing key: present, missing or unknown.
+
+    Args:
+        references: The key reference of each backing key in the cluster, by label.
+        whole: Whether `references` is known to be complete. If not, a key that it lacks is unknown rather than missing.
+    """
     if entry.arn in references:
         return replace(entry, backing=Backing.PRESENT, reference=references[entry.arn])
     if not whole:
@@ -140,7 +157,7 @@ def compared(entry: KmsKeyEntry, references: Mapping[str, str], *, whole: bool) 
 
 
 def unmatched_entry(arn: str, reference: str, store: str, backing: Backing) -> KmsKeyEntry:
-    """The entry of a backing key that belongs to no listed key of the key store."""
+    """Return the row of a backing key that belongs to no listed key of the key store."""
     entry = KmsKeyEntry(arn=arn, store=store, backing=backing, reference=reference)
     if backing is not Backing.ORPHAN:
         return entry

@@ -1,4 +1,8 @@
-"""The states of key stores, and what to do in each."""
+"""The connection states and errors of KMS key stores, and the command to suggest for each.
+
+A key store keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user kmsuser. The `kms store` commands
+and their plans use this module to choose a key store, to require a state of it, and to validate names and passwords.
+"""
 
 from __future__ import annotations
 
@@ -20,54 +24,56 @@ FAILED = "failed"
 DISCONNECTED = "disconnected"
 DISCONNECTING = "disconnecting"
 STATE_CHECK = "key-store-state"
+"""The id of the precondition from `has_state`, by which it is checked again before its step."""
 NEEDS_PASSWORD = ("INVALID_CREDENTIALS", "USER_LOCKED_OUT", "USER_NOT_FOUND")
+"""The ConnectionErrorCodes that only a new password can repair."""
 NEEDS_CLUSTER = ("CLUSTER_NOT_FOUND", "SUBNET_NOT_FOUND")
-"""The ConnectionErrorCodes that only a new password, and only another cluster, can repair."""
+"""The ConnectionErrorCodes that only a move to another cluster can repair."""
 BY_HAND = {
     "INTERNAL_ERROR": "ask AWS Support if this happens again; to try again in a few minutes",
     "NETWORK_ERRORS": "ask the network's owner to check the cluster's security group and network ACLs, then",
     "USER_LOGGED_IN": "ask the cluster's administrators to end that session, then",
 }
-"""Who must act on the causes that hsmctl can neither see nor remove."""
+"""The advice for the errors whose cause hsmctl can neither see nor remove. The repair command follows it."""
 
 
 class KmsPassword(StrEnum):
     """How KMS gets the password of kmsuser."""
 
     NEW = "new"
-    """An admin sets a random one, which only KMS gets."""
+    """An admin sets a random password, which only KMS gets."""
     ASK = "ask"
-    """The operator types the current one."""
+    """The operator types the current password."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class StoreInputs(Inputs):
-    """The key store that a step or a precondition is about."""
+    """The stored input that names the key store of a step or a precondition."""
 
     store_id: str
 
 
 @dataclass(frozen=True, kw_only=True)
 class StateInputs(StoreInputs):
-    """The states that a key store may have."""
+    """The stored inputs of the precondition that a key store has one of these states."""
 
     states: tuple[str, ...]
 
 
 def cause(code: str) -> str:
-    """A ConnectionErrorCode with its meaning."""
+    """Return a ConnectionErrorCode followed by its meaning, if that is known."""
     if code in KEY_STORE_ERRORS:
         return f"{code}: {KEY_STORE_ERRORS[code].means}"
     return code
 
 
 def store_command(verb: str, store: KeyStore) -> Command:
-    """A command for this key store."""
+    """Return the command `hsmctl kms store VERB` for this key store, to suggest as a fix."""
     return Command(f"kms store {verb}", store.name, cluster=None)
 
 
 def next_command(store: KeyStore) -> str:
-    """The command that brings the key store into use; empty if there is nothing to do."""
+    """Return the command that makes the key store usable; empty if there is nothing to do."""
     verb = {FAILED: "repair", DISCONNECTED: "connect"}.get(store.state)
     if verb:
         return store_command(verb, store)
@@ -75,12 +81,12 @@ def next_command(store: KeyStore) -> str:
 
 
 def after_failure(store: KeyStore) -> str:
-    """The next step after an attempt to connect has failed."""
+    """Return the advice for the operator after an attempt to connect has failed."""
     return joined(": ", (BY_HAND.get(store.error, ""), store_command("repair", store)))
 
 
 def has_state(store: KeyStore, *states: str, fix: str = "") -> Precondition:
-    """Whether the key store has one of these states; it is checked again before its step."""
+    """Return the precondition that the key store has one of these states; it is checked again before its step."""
     return Precondition(
         key=STATE_CHECK,
         what=f"key store {store.name} is {' or '.join(states)}",
@@ -93,18 +99,19 @@ def has_state(store: KeyStore, *states: str, fix: str = "") -> Precondition:
 
 
 def choose_store(stores: Sequence[KeyStore], name: str | None) -> KeyStore:
-    """The key store with this id or name, or of the cluster with this id; without a name the only one.
+    """Return the key store with this id, name or cluster id or, if `name` is None, the only one.
 
-    Raises:
-        Conflict: there is none, or there are several.
+    Raises Conflict if none or several match.
     """
-    found = [store for store in stores if name == store.store_id] or [
+    matches = [store for store in stores if name == store.store_id] or [
         store for store in stores if name in (None, store.name, store.cluster_id)
     ]
-    if len(found) == 1:
-        return found[0]
-    if found:
-        raise Conflict(counted(len(found), "key store"), ", ".join(each.name for each in found), "give the name of one")
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        raise Conflict(
+            counted(len(matches), "key store"), ", ".join(match.name for match in matches), "give the name of one"
+        )
     why = f"this region has {', '.join(store.name for store in stores) or 'none'}"
     fix = Command("kms store list", cluster=None)
     if not stores:

@@ -1,4 +1,8 @@
-"""Who used a KMS key, from CloudTrail's events and from KMS's own record of the last use."""
+"""Works out who has used a KMS key, from CloudTrail's events and from KMS's own record of the last use.
+
+`key_reading.py` fetches both. `kms key usage` prints the resulting `KmsKeyUsage`, and `kms key delete` refuses a key
+that was used recently.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +18,18 @@ from hsmctl.kms.rules.key import KmsKey
 from hsmctl.status.rules.timeline import CloudTrailEvent
 
 UNUSED = timedelta(days=30)
-"""How long a key must be unused before it is deleted; a month includes monthly jobs."""
-_USES = ("Encrypt", "Decrypt", "ReEncrypt", "GenerateDataKey", "GenerateMac", "Sign", "Verify", "DeriveSharedSecret")
-"""How the names of cryptographic operations begin."""
+"""How long a key must have been unused before it is deleted. Thirty days cover jobs that run monthly."""
+_CRYPTO_OPERATION_PREFIXES = (
+    "Encrypt",
+    "Decrypt",
+    "ReEncrypt",
+    "GenerateDataKey",
+    "GenerateMac",
+    "Sign",
+    "Verify",
+    "DeriveSharedSecret",
+)
+"""The prefixes of the names of cryptographic operations in CloudTrail."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,10 +75,10 @@ class KmsKeyUsage:
 
 
 def callers(arn: str, events: Iterable[CloudTrailEvent]) -> tuple[KeyCaller, ...]:
-    """The callers of cryptographic operations with a key, latest first."""
+    """Group the cryptographic operations with a key by caller, service and operation, latest first."""
     groups: dict[tuple[str, str, str], list[CloudTrailEvent]] = {}
-    for event in sorted(events, key=lambda each: each.at, reverse=True):
-        if arn in event.mentions and event.name.startswith(_USES):
+    for event in sorted(events, key=lambda event: event.at, reverse=True):
+        if arn in event.mentions and event.name.startswith(_CRYPTO_OPERATION_PREFIXES):
             groups.setdefault((event.who, event.invoked_by, event.name), []).append(event)
     return tuple(
         KeyCaller(
@@ -80,16 +93,20 @@ def callers(arn: str, events: Iterable[CloudTrailEvent]) -> tuple[KeyCaller, ...
     )
 
 
-def unused(key: KmsKey, use: Outcome[LastUse], now: datetime) -> Precondition:
-    """Whether the key has not been used for a month."""
-    if isinstance(use, Failed):
-        why = str(use.error)
+def unused(key: KmsKey, last_use: Outcome[LastUse], now: datetime) -> Precondition:
+    """Return the precondition that the key has not been used for 30 days.
+
+    It is unknown if the last use could not be read, or if KMS has not tracked the key for that long or since its
+    creation.
+    """
+    if isinstance(last_use, Failed):
+        why = str(last_use.error)
         unknown = True
         recent = False
     else:
-        recent = use.value.at is not None and now - use.value.at < UNUSED
-        why = f"last use: {use.value}"
-        unknown = not recent and use.value.recorded_since > max(key.created, now - UNUSED)
+        recent = last_use.value.at is not None and now - last_use.value.at < UNUSED
+        why = f"last use: {last_use.value}"
+        unknown = not recent and last_use.value.recorded_since > max(key.created, now - UNUSED)
     return Precondition(
         what=f"{key.name} has not been used for {UNUSED.days} days",
         problem=f"{key.name} was used in the last {UNUSED.days} days",
