@@ -1,1 +1,1 @@
-"""Recovery: drills that prove backups, what the loss of a zone would mean, and capacity."""
+"""Checks disaster recovery: restore tests of backups, the effects of losing a zone, and capacity limits."""

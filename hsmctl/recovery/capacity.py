@@ -1,4 +1,9 @@
-"""Reads how much of each limit a cluster and its account use, now and in the past."""
+"""Measures how much of each CloudHSM limit a cluster and its account use, for `cluster capacity`.
+
+The numbers come from CloudWatch, Service Quotas, the cluster's description and, for asymmetric keys, a key listing.
+Each measuring method gets a `LimitUse` that has only the limit's name, value and fix. It returns a copy with the use
+and, where there is a history, a forecast. The limits are those of the user guide's page AWS CloudHSM quotas.
+"""
 
 from __future__ import annotations
 
@@ -31,112 +36,136 @@ from hsmctl.sync.rules.evidence.observed import count_keys
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
-_NOW = timedelta(minutes=15)
-_PAST = timedelta(days=90)
-_FEWER_KEYS = "delete keys that are not needed, or use a second cluster"
+_CURRENT_WINDOW = timedelta(minutes=15)
+_HISTORY_WINDOW = timedelta(days=90)
+_FEWER_KEYS_FIX = "delete keys that are not needed, or use a second cluster"
 
 Measure = Callable[[Cluster, LimitUse], LimitUse]
+"""A function that fills in a cluster's use of one limit."""
 
 
 class Capacities(Service):
-    """Measures limits (user guide, AWS CloudHSM quotas)."""
+    """Measures the use of all limits of a cluster in parallel."""
 
     def read(self, cluster: Cluster, seconds: float) -> tuple[LimitUse, ...]:
         """Return the use of every limit; one that cannot be read in time is unknown."""
         reads = TimedReads(self.clock, seconds)
-        begun = {base: reads.start(base.name, partial(read, cluster, base)) for base, read in self._limits(cluster)}
-        return tuple(_use_or_note(base, wait()) for base, wait in begun.items())
+        pending_reads = {
+            limit: reads.start(limit.name, partial(read, cluster, limit)) for limit, read in self._limits(cluster)
+        }
+        return tuple(_use_or_error_note(limit, wait()) for limit, wait in pending_reads.items())
 
     def _limits(self, cluster: Cluster) -> list[tuple[LimitUse, Measure]]:
-        most = limits(cluster.hsm_type)
+        """Return each limit, not yet measured, with the function that measures it."""
+        type_limits = limits(cluster.hsm_type)
         rows: tuple[tuple[str, int, str, Measure], ...] = (
-            ("keys", most.keys, _FEWER_KEYS, self._keys),
-            ("asymmetric keys", most.asymmetric, _FEWER_KEYS, self._asymmetric),
-            ("users", most.users, "delete users that are not needed", self._users),
-            ("sessions of an HSM", SESSIONS, "find the applications that leave sessions open", self._sessions),
-            ("HSMs", HSMS, "use a second cluster", lambda one, base: measured(base, len(existing_hsms(one)))),
-            ("HSMs in the region", DOCUMENTED_HSMS, MORE_QUOTA, self._region_hsms),
-            ("clusters in the region", DOCUMENTED_CLUSTERS, MORE_QUOTA, self._region_clusters),
+            ("keys", type_limits.keys, _FEWER_KEYS_FIX, self._measure_keys),
+            ("asymmetric keys", type_limits.asymmetric, _FEWER_KEYS_FIX, self._measure_asymmetric_keys),
+            ("users", type_limits.users, "delete users that are not needed", self._measure_users),
+            ("sessions of an HSM", SESSIONS, "find the applications that leave sessions open", self._measure_sessions),
+            (
+                "HSMs",
+                HSMS,
+                "use a second cluster",
+                lambda measured_cluster, base: measured(base, len(existing_hsms(measured_cluster))),
+            ),
+            ("HSMs in the region", DOCUMENTED_HSMS, MORE_QUOTA, self._measure_region_hsms),
+            ("clusters in the region", DOCUMENTED_CLUSTERS, MORE_QUOTA, self._measure_region_clusters),
         )
         return [(LimitUse(name=name, limit=limit, fix=fix), read) for name, limit, fix, read in rows]
 
-    def _keys(self, cluster: Cluster, base: LimitUse) -> LimitUse:
+    def _measure_keys(self, cluster: Cluster, limit: LimitUse) -> LimitUse:
         """Measure the keys. If replaced HSMs have cut CloudWatch's history short, use that of `sync check`."""
-        used, days = self._metric(cluster, KEY_METRIC)
+        used, days = self._read_metric(cluster, KEY_METRIC)
         if len(days) < LEAST_DAYS:
-            checks = self.connection.history.checks(cluster.cluster_id, self.clock.now() - _PAST)
-            seen = by_day(Sample(check.at, check.keys) for check in checks if check.keys)
-            if len(seen) > len(days):
-                return measured(replace(base, note="history of the keys that sync check saw"), used, seen)
-        return measured(base, used, days)
+            checks = self.connection.history.checks(cluster.cluster_id, self.clock.now() - _HISTORY_WINDOW)
+            checked_days = by_day(Sample(check.at, check.keys) for check in checks if check.keys)
+            if len(checked_days) > len(days):
+                return measured(replace(limit, note="history of the keys that sync check saw"), used, checked_days)
+        return measured(limit, used, days)
 
-    def _users(self, cluster: Cluster, base: LimitUse) -> LimitUse:
-        return measured(base, *self._metric(cluster, USER_METRIC, lambda free: base.limit - free))
+    def _measure_users(self, cluster: Cluster, limit: LimitUse) -> LimitUse:
+        return measured(limit, *self._read_metric(cluster, USER_METRIC, lambda free: limit.limit - free))
 
-    def _sessions(self, cluster: Cluster, base: LimitUse) -> LimitUse:
-        return measured(base, *self._metric(cluster, "HsmSessionCount"))
+    def _measure_sessions(self, cluster: Cluster, limit: LimitUse) -> LimitUse:
+        return measured(limit, *self._read_metric(cluster, "HsmSessionCount"))
 
-    def _metric(self, cluster: Cluster, name: str, used: Callable[[float], float] = float) -> tuple[int, Days]:
-        """Return the use on the fullest HSM, now and by day."""
+    def _read_metric(self, cluster: Cluster, name: str, to_used: Callable[[float], float] = float) -> tuple[int, Days]:
+        """Read a CloudWatch metric, and return its current value and its daily maximum on the fullest HSM.
+
+        Args:
+            to_used: Converts a value of the metric to the amount in use, for a metric that counts what is free.
+        """
         ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         read = partial(self.use(AwsMetrics).samples, cluster.cluster_id, ids, name)
-        now = [used(values[-1].value) for values in read(_NOW).values() if values] if ids else []
-        if not now:
+        current_values = (
+            [to_used(values[-1].value) for values in read(_CURRENT_WINDOW).values() if values] if ids else []
+        )
+        if not current_values:
             raise Unreachable(f"CloudWatch has no recent {name}", hint=Command("status", cluster=cluster.cluster_id))
-        past = (Sample(each.at, used(each.value)) for values in read(_PAST).values() for each in values)
-        return int(max(now)), by_day(past)
+        history = (
+            Sample(sample.at, to_used(sample.value)) for values in read(_HISTORY_WINDOW).values() for sample in values
+        )
+        return int(max(current_values)), by_day(history)
 
-    def _asymmetric(self, cluster: Cluster, base: LimitUse) -> LimitUse:
-        """Estimate the asymmetric keys, which no metric counts. Keys that were not listed may all be asymmetric."""
-        total, _ = self._metric(cluster, KEY_METRIC)
-        bound = measured(replace(base, note="at most this many; the count includes symmetric keys"), total)
-        if bound.level is OK:
-            return bound
-        memory = self.use(EvidenceChecks).recall(cluster)
-        looks = [look for look in memory.observations if self.clock.now() - look.at <= RECENT]
+    def _measure_asymmetric_keys(self, cluster: Cluster, limit: LimitUse) -> LimitUse:
+        """Estimate the number of asymmetric keys, which no metric counts.
+
+        If even the total of all keys is well within the limit, that is enough. Otherwise the keys are counted from a
+        new listing and from recent stored checks. Keys that were not listed may all be asymmetric, so the result can be
+        unknown.
+        """
+        total, _ = self._read_metric(cluster, KEY_METRIC)
+        upper_bound = measured(replace(limit, note="at most this many; the count includes symmetric keys"), total)
+        if upper_bound.level is OK:
+            return upper_bound
+        stored_checks = self.use(EvidenceChecks).recall(cluster)
+        observations = [
+            observation for observation in stored_checks.observations if self.clock.now() - observation.at <= RECENT
+        ]
         listing = ClusterKeyListing()
         if self.connection.host_names(cluster):
             listing = self.use(KeyListings).list(cluster)
         if listing.listed_by:
-            # A look that only counts the keys, and so closes no problem.
+            # This observation has an empty scope: it only counts the keys, and resolves no earlier problem.
             key_count = count_keys(key.object_class for key in listing.keys if key.token)
-            looks.append(Observation(at=self.clock.now(), scope=Scope(), key_count=key_count))
-            remember(self.connection.history, cluster.cluster_id, memory, looks[-1:])
-        count = count_asymmetric(looks, total)
+            observations.append(Observation(at=self.clock.now(), scope=Scope(), key_count=key_count))
+            remember(self.connection.history, cluster.cluster_id, stored_checks, observations[-1:])
+        count = count_asymmetric(observations, total)
         if count is None:
             for error in listing.errors.values():
                 raise error
             fix = self.use(PasswordPlaces).missing_login_hint(cluster.cluster_id)
-            return replace(base, note="only a crypto user can count them", fix=fix)
+            return replace(limit, note="only a crypto user can count them", fix=fix)
         note = ""
         if listing.listed_by:
             note = listing.scope.line
         elif count.unlisted:
             note = f"lower bound ({count.unlisted:,} keys are not visible)"
-        use = measured(replace(base, note=note), count.listed)
-        if use.level is OK and measured(base, count.listed + count.unlisted).level is not OK:
+        use = measured(replace(limit, note=note), count.listed)
+        if use.level is OK and measured(limit, count.listed + count.unlisted).level is not OK:
             return replace(use, level=UNKNOWN, fix=listing.scope.fix or use.fix)
         return use
 
-    def _region_hsms(self, cluster: Cluster, base: LimitUse) -> LimitUse:
-        used = sum(len(existing_hsms(each)) for each in self.plane.clusters())
-        return _of_quota(base, used, self.use(AwsRecoveryAccount).quotas(cluster.region).hsms)
+    def _measure_region_hsms(self, cluster: Cluster, limit: LimitUse) -> LimitUse:
+        used = sum(len(existing_hsms(region_cluster)) for region_cluster in self.plane.clusters())
+        return _judge_quota(limit, used, self.use(AwsRecoveryAccount).quotas(cluster.region).hsms)
 
-    def _region_clusters(self, cluster: Cluster, base: LimitUse) -> LimitUse:
-        used = sum(each.state is not ClusterState.DELETED for each in self.plane.clusters())
-        return _of_quota(base, used, self.use(AwsRecoveryAccount).quotas(cluster.region).clusters)
+    def _measure_region_clusters(self, cluster: Cluster, limit: LimitUse) -> LimitUse:
+        used = sum(region_cluster.state is not ClusterState.DELETED for region_cluster in self.plane.clusters())
+        return _judge_quota(limit, used, self.use(AwsRecoveryAccount).quotas(cluster.region).clusters)
 
 
-def _of_quota(base: LimitUse, used: int, quota: Quota) -> LimitUse:
+def _judge_quota(limit: LimitUse, used: int, quota: Quota) -> LimitUse:
     """Judge the use of a quota. A full one is only a warning: it stops nothing that runs, and can be raised."""
     note = "AWS default; could not read the account's quota" if quota.documented else ""
-    use = measured(replace(base, limit=quota.value, note=note), used)
+    use = measured(replace(limit, limit=quota.value, note=note), used)
     if use.level is OK:
         return use
     return replace(use, level=UNKNOWN if quota.documented else WARN)
 
 
-def _use_or_note(base: LimitUse, outcome: Outcome[LimitUse]) -> LimitUse:
+def _use_or_error_note(limit: LimitUse, outcome: Outcome[LimitUse]) -> LimitUse:
     if isinstance(outcome, Ok):
         return outcome.value
-    return replace(base, note=f"not read: {outcome.error}", fix=outcome.error.hint)
+    return replace(limit, note=f"not read: {outcome.error}", fix=outcome.error.hint)

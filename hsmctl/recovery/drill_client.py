@@ -1,7 +1,11 @@
-"""Reads a temporary cluster through a client host, and what changed in the original cluster around the backup.
+"""Reads the temporary cluster of a restore test through cloudhsm-cli on a client host.
 
-If the host's cloudhsm-cli takes a second configuration file, its own file stays as it is. Otherwise the cluster is
-added to that file while it is read, with the documented `configure-cli add-cluster`.
+A restore test (drill) restores a backup into a temporary cluster, and compares it with a manifest, a signed list of the
+source cluster's keys and users. `drills.py` uses `DrillReader` to choose the host and to read that cluster. If there
+are differences, it also reads what changed in the source cluster between the manifest and the backup.
+
+If the host's cloudhsm-cli accepts a second configuration file (`own_file`), its regular file is not touched. Otherwise
+the temporary cluster is added to the regular file while it is read, with the documented `configure-cli add-cluster`.
 """
 
 from __future__ import annotations
@@ -36,20 +40,22 @@ from hsmctl.sync.rules.evidence.key_events import handle_of
 
 
 class DrillReader(Service):
-    """The client hosts of a context, as a drill uses them."""
+    """Chooses, configures and uses the client host that reads a restore test's temporary cluster."""
 
     def choose(self, source: str, host: str | None, group: str) -> DrillClient:
-        """Choose this host, or the first that serves `source`; `group` is that cluster's group, if in the VPC.
+        """Choose the client host; raise Conflict if it could not read a temporary cluster.
 
-        Raises:
-            Conflict: the host could not read a temporary cluster.
+        Args:
+            source: The id of the cluster whose backup is tested.
+            host: The operator's choice; None for the first host that serves the source cluster.
+            group: The source cluster's security group if the temporary cluster is in the same VPC, and otherwise empty.
         """
         state = self.connection.clients.look(host or self.connection.console.serving_host(source))
-        _index_of(state, source)
+        _source_cluster_index(state, source)
         own_file = self.use(HostDrillFiles).takes_own_file(state.host)
         if not own_file:
             _check_can_add(state)
-        return DrillClient(name=state.host, peers=self._peers(state.host, group), own_file=own_file)
+        return DrillClient(name=state.host, peers=self._peers_to_allow(state.host, group), own_file=own_file)
 
     def read(self, host: str, cluster: Cluster, manifest: Manifest, *, own_file: bool) -> RestoredContents:
         """Read the users of a temporary cluster, and the keys of the manifest's crypto users. No key is used."""
@@ -57,7 +63,7 @@ class DrillReader(Service):
             config = self._configure(host, cluster, manifest.cluster_id, own_file=own_file)
             with self.connection.console.open(cluster.cluster_id, host, config) as console:
                 _check_connected(console, cluster)
-                return self._contents(console, manifest)
+                return self._read_contents(console, manifest)
         finally:
             with suppress(HsmctlError):  # a later step tries again, after the HSMs are deleted
                 self.unconfigure(host, cluster.cluster_id, own_file=own_file)
@@ -70,24 +76,32 @@ class DrillReader(Service):
         failed_users: Collection[str],
         references: Sequence[str],
     ) -> InterimEvidence:
-        """Read the logs and today's contents of the original cluster, if it exists.
+        """Collect evidence of what changed in the source cluster between the manifest and the backup.
 
-        The `failed_users` do not log in again. `references` are those of the keys that differ.
+        That is its audit logs and, if the manifest is the older and the cluster can still be read, its current keys and
+        users.
+
+        Args:
+            failed_users: The crypto users whose keys could not be read from the backup. They do not log in again.
+            references: The key references of the keys that differ.
         """
-        evidence = self._logs(manifest.cluster_id, *log_period(manifest.taken_at, backup_at), references)
+        evidence = self._read_audit_logs(manifest.cluster_id, *log_period(manifest.taken_at, backup_at), references)
         users = tuple(user for user in manifest.listed_by if user not in failed_users)
 
         def read_today() -> RestoredContents:
             with self.connection.console.open(manifest.cluster_id, host) as console:
-                return self._contents(console, replace(manifest, listed_by=users))
+                return self._read_contents(console, replace(manifest, listed_by=users))
 
         if manifest.taken_at <= backup_at:
-            with suppress(HsmctlError):  # the logs decide alone, or the result says that it cannot tell
+            with suppress(HsmctlError):  # without it the logs decide, or the verdict is unknown
                 today = within(read_today, host, clock=self.clock)
                 evidence = replace(evidence, today=(*today.users, *today.keys))
         return evidence
 
-    def _logs(self, cluster_id: str, since: datetime, until: datetime, references: Sequence[str]) -> InterimEvidence:
+    def _read_audit_logs(
+        self, cluster_id: str, since: datetime, until: datetime, references: Sequence[str]
+    ) -> InterimEvidence:
+        """Read the audit log of each HSM for a period; a large log is searched for the differing keys instead."""
         try:
             hsm_ids = [stream for stream in self.use(AwsAuditLog).streams(cluster_id, since) if stream != cluster_id]
         except HsmctlError as error:
@@ -105,22 +119,27 @@ class DrillReader(Service):
         """Remove the configuration of a temporary cluster, if the host has one."""
         if own_file:
             self.use(HostDrillFiles).remove(host, cluster_id)
-        elif any(each.cluster_id == cluster_id for each in _configured_clusters(self.connection.clients.look(host))):
+        elif any(
+            configured.cluster_id == cluster_id
+            for configured in _configured_clusters(self.connection.clients.look(host))
+        ):
             self.connection.clients.configure(host, "cli", ["remove-cluster", "--cluster-id", cluster_id])
 
     def _configure(self, host: str, cluster: Cluster, source: str, *, own_file: bool) -> str:
-        """Configure the cluster; returns the path of its own file, if it has one."""
+        """Configure cloudhsm-cli for the temporary cluster; return the path of its separate file, or else ""."""
         self.unconfigure(host, cluster.cluster_id, own_file=own_file)
         state = self.connection.clients.look(host)
-        index = _index_of(state, source)
+        index = _source_cluster_index(state, source)
         if own_file:
             return self.use(HostDrillFiles).write(host, cluster, index)
         _check_can_add(state)
-        self.connection.clients.configure(host, "cli", _add_cluster(cluster, _configured_clusters(state)[index]))
+        self.connection.clients.configure(
+            host, "cli", _add_cluster_arguments(cluster, _configured_clusters(state)[index])
+        )
         return ""
 
-    def _contents(self, console: CliConsole, manifest: Manifest) -> RestoredContents:
-        """Read the users and keys of a restored cluster, with the passwords of its source."""
+    def _read_contents(self, console: CliConsole, manifest: Manifest) -> RestoredContents:
+        """Read a cluster's users, and the keys of the manifest's crypto users, with the source's passwords."""
         users = console.users()
         listings = self.use(KeyListings)
         logins = listings.logins(manifest.cluster_id, users, may_prompt=True, only=manifest.listed_by)
@@ -133,17 +152,22 @@ class DrillReader(Service):
         }
         return RestoredContents(users=user_entries(users), keys=key_entries(listing.keys), unread=unread)
 
-    def _peers(self, host: str, group: str) -> tuple[str, ...]:
-        """Return what a security group must allow for this host: its source, else the source cluster's group."""
+    def _peers_to_allow(self, host: str, group: str) -> tuple[str, ...]:
+        """Return the CIDR blocks or the security group from which the temporary cluster must accept the host.
+
+        They come from the host's `source` in the context, or else are the source cluster's group. Raises Conflict if
+        there are none.
+        """
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
-        peers = self._prefixes(source, host) if source else tuple(group.split())
+        peers = self._resolve_prefixes(source, host) if source else tuple(group.split())
         if not peers:
             region = self.account.region
             why = f"the temporary cluster's security group must allow it, and its address in {region} is unknown"
             raise Conflict(f"client {host}", why, "give its IPv4 address: " + set_client(host, source=ADDRESS))
         return peers
 
-    def _prefixes(self, source: str, host: str) -> tuple[str, ...]:
+    def _resolve_prefixes(self, source: str, host: str) -> tuple[str, ...]:
+        """Resolve a client's `source` (an AWS resource id, address or CIDR) to CIDR blocks; none for IPv6."""
         client = named_client(source, host)
         if source.startswith(("sg-", "subnet-")):
             origins = self.use(AwsClusterGroups).origins(self.account.region, source)
@@ -157,13 +181,17 @@ class DrillReader(Service):
 
 
 def _configured_clusters(state: ClientState) -> tuple[ConfiguredCluster, ...]:
-    found = (each.configuration for each in state.components if each.name == "cli")
-    return next((each.clusters for each in found if each), ())
+    """Return the clusters in the host's configuration of cloudhsm-cli."""
+    configurations = (component.configuration for component in state.components if component.name == "cli")
+    return next((configuration.clusters for configuration in configurations if configuration), ())
 
 
-def _index_of(state: ClientState, source: str) -> int:
-    """Find the configured cluster whose certificates the temporary one needs: its source, or the only one."""
-    ids = [each.cluster_id for each in _configured_clusters(state)]
+def _source_cluster_index(state: ClientState, source: str) -> int:
+    """Return the index of the configured cluster whose certificates the temporary cluster needs.
+
+    That is the source cluster, or else the only one. Raises Conflict if there is neither.
+    """
+    ids = [configured.cluster_id for configured in _configured_clusters(state)]
     if source not in ids and len(ids) != 1:
         why = "a restore test takes the customer CA and the client certificate from the configuration of cloudhsm-cli"
         hint = Command("client configure", state.host, cluster=SAME_CLUSTER) + ", or choose another --client"
@@ -174,25 +202,27 @@ def _index_of(state: ClientState, source: str) -> int:
 
 
 def _check_can_add(state: ClientState) -> None:
+    """Raise Conflict unless a second cluster can be added to the host's configuration of cloudhsm-cli."""
     what = (
         f"cloudhsm-cli on {state.host} does not accept a second configuration file, and no cluster can be "
         "added to its own"
     )
     if state.locked:
         raise Conflict(what, state.locked, state.unlock)
-    if not all(each.cluster_id for each in _configured_clusters(state)):
+    if not all(configured.cluster_id for configured in _configured_clusters(state)):
         raise Conflict(
             what, "the cluster in that configuration has no ID", "run there: configure-cli --cluster-id CLUSTER"
         )
 
 
-def _add_cluster(cluster: Cluster, like: ConfiguredCluster) -> list[str]:
+def _add_cluster_arguments(cluster: Cluster, template: ConfiguredCluster) -> list[str]:
+    """Return the arguments of `configure-cli` that add the cluster, with the certificates of `template`."""
     options = {
         "--cluster-id": cluster.cluster_id,
         "--region": cluster.region,
-        "--hsm-ca-cert": like.ca_file,
-        "--client-cert-hsm-tls-file": like.client_certificate,
-        "--client-key-hsm-tls-file": like.client_key,
+        "--hsm-ca-cert": template.ca_file,
+        "--client-cert-hsm-tls-file": template.client_certificate,
+        "--client-key-hsm-tls-file": template.client_key,
     }
     return ["add-cluster", *(word for pair in options.items() if pair[1] for word in pair)]
 

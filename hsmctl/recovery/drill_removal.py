@@ -1,7 +1,8 @@
-"""Deletes a temporary cluster, its HSMs and its backups.
+"""Deletes the temporary cluster of a restore test (drill), with its HSMs and its backups.
 
-Each step looks at what is there and deletes it, so it can be repeated after a crash. It goes on while AWS does not
-answer or is not ready, because an HSM that stays costs money.
+These are the last steps of `backup drill`, and the steps of `recovery clean`. Each checks what still exists and deletes
+it, so it can be repeated after a crash. It keeps retrying while AWS does not respond or is not ready, because an HSM
+that is left behind costs money.
 """
 
 from __future__ import annotations
@@ -30,29 +31,37 @@ from hsmctl.recovery.rules.drill import ready_backups
 from hsmctl.recovery.rules.drill_steps import DrillInputs
 from hsmctl.status.rules.drill_leftovers import TAG, own_backups
 
-_LIMIT = timedelta(hours=1)
-_KEEP = "to keep it: " + Command("operation abandon", Blank("ID"), cluster=None, options={"--reason": Blank("TEXT")})
+_DELETION_TIMEOUT = timedelta(hours=1)
+_KEEP_HINT = "to keep it: " + Command(
+    "operation abandon", Blank("ID"), cluster=None, options={"--reason": Blank("TEXT")}
+)
 
 Attempt = Callable[[DrillInputs, str], str]
-"""Deletes what it can of a cluster, and returns what is still there; empty when it is done."""
+"""A function that deletes what it can of a cluster, and describes what is left; empty when it is done."""
 
 
 class DrillRemoval(Service):
-    """Runs the steps that delete."""
+    """Runs the steps that delete a temporary cluster."""
 
     def runners(self) -> Mapping[str, Runner]:
-        """The runner of each step."""
+        """Return the runner of each deletion step."""
         attempts = {
-            ClusterAction.DELETE_HSM: self._hsms,
-            ClusterAction.DELETE_CLUSTER: self._cluster,
-            BackupAction.DELETE_BACKUP: self._backups,
+            ClusterAction.DELETE_HSM: self._try_delete_hsms,
+            ClusterAction.DELETE_CLUSTER: self._try_delete_cluster,
+            BackupAction.DELETE_BACKUP: self._try_delete_backups,
         }
-        return {action: Runner(partial(self._repeat, attempt)) for action, attempt in attempts.items()}
+        return {action: Runner(partial(self._repeat_until_done, attempt)) for action, attempt in attempts.items()}
 
-    def _repeat(self, attempt: Attempt, step: Step, found: StepResults) -> Wait[StepResults]:
-        look = partial(_tried, attempt, DrillInputs.of(step.inputs), found["cluster_id"])
+    def _repeat_until_done(self, attempt: Attempt, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Repeat an attempt until nothing is left, for up to an hour."""
+        try_once = partial(_run_attempt, attempt, DrillInputs.of(step.inputs), earlier_results["cluster_id"])
         waiting = until(
-            look, lambda left: not left, str, clock=self.clock, every=self.connection.poll_interval, limit=_LIMIT
+            try_once,
+            lambda remaining: not remaining,
+            str,
+            clock=self.clock,
+            every=self.connection.poll_interval,
+            limit=_DELETION_TIMEOUT,
         )
         try:
             yield from islice(waiting, 1)
@@ -64,8 +73,8 @@ class DrillRemoval(Service):
             ) from error
         return {}
 
-    def _hsms(self, inputs: DrillInputs, cluster_id: str) -> str:
-        cluster = self._checked(inputs, cluster_id)
+    def _try_delete_hsms(self, inputs: DrillInputs, cluster_id: str) -> str:
+        cluster = self._find_deletable_cluster(inputs, cluster_id)
         if cluster:
             return self._delete_hsms(cluster)
         return ""
@@ -75,8 +84,8 @@ class DrillRemoval(Service):
             self.plane.delete_hsm(cluster.cluster_id, hsm.hsm_id)
         return ", ".join(f"deleting {hsm.hsm_id}" for hsm in cluster.hsms if hsm.state is not HsmState.DELETED)
 
-    def _cluster(self, inputs: DrillInputs, cluster_id: str) -> str:
-        cluster = self._checked(inputs, cluster_id)
+    def _try_delete_cluster(self, inputs: DrillInputs, cluster_id: str) -> str:
+        cluster = self._find_deletable_cluster(inputs, cluster_id)
         if cluster is None:
             return ""
         # A CreateHsm without an answer can still have added an HSM.
@@ -84,36 +93,52 @@ class DrillRemoval(Service):
             self.plane.delete_cluster(cluster_id)
         return f"deleting {cluster_id}"
 
-    def _backups(self, inputs: DrillInputs, cluster_id: str) -> str:
-        """AWS never deletes the last backup of a cluster itself, and these hold every key."""
-        every = self.plane.backups()
+    def _try_delete_backups(self, inputs: DrillInputs, cluster_id: str) -> str:
+        """Delete the temporary cluster's backups, unless the source cluster no longer has a READY one.
+
+        They hold every key, and AWS never deletes the last backup of a cluster by itself.
+        """
+        all_backups = self.plane.backups()
         source = inputs.source
-        own = own_backups(every, cluster_id, inputs.backup)
-        if own and not ready_backups(every, source):
+        temporary_backups = own_backups(all_backups, cluster_id, inputs.backup)
+        if temporary_backups and not ready_backups(all_backups, source):
             why = f"{source} no longer has a READY backup, so this may be the last copy of its keys"
-            raise Conflict(f"{own[0].backup_id} is not deleted", why, _KEEP)
-        for backup in own:
+            raise Conflict(f"{temporary_backups[0].backup_id} is not deleted", why, _KEEP_HINT)
+        for backup in temporary_backups:
             if backup.state is BackupState.READY:
                 self.use(AwsBackups).delete(backup.backup_id)
-        return ", ".join(f"deleting {backup.backup_id}" for backup in own)
+        return ", ".join(f"deleting {backup.backup_id}" for backup in temporary_backups)
 
-    def _checked(self, inputs: DrillInputs, cluster_id: str) -> Cluster | None:
-        """The cluster, None if it is deleted."""
-        cluster = next((c for c in self.plane.clusters([cluster_id]) if c.state is not ClusterState.DELETED), None)
+    def _find_deletable_cluster(self, inputs: DrillInputs, cluster_id: str) -> Cluster | None:
+        """Return the temporary cluster, or None if it is already deleted.
+
+        Raises an error if it lacks this test's tag, has several subnets, or is under a hold that blocks deletions.
+        """
+        cluster = next(
+            (
+                candidate
+                for candidate in self.plane.clusters([cluster_id])
+                if candidate.state is not ClusterState.DELETED
+            ),
+            None,
+        )
         if cluster is None or cluster.state is ClusterState.DELETE_IN_PROGRESS:
             return cluster
         if cluster.tags.get(TAG) != inputs.drill:
-            raise Conflict(f"{cluster_id} is not deleted", f"its tag {TAG} is not {inputs.drill}", _KEEP)
+            raise Conflict(f"{cluster_id} is not deleted", f"its tag {TAG} is not {inputs.drill}", _KEEP_HINT)
         if len(cluster.subnets) != 1:
             raise Conflict(
-                f"{cluster_id} is not deleted", "it has several subnets, so it was not created by a restore test", _KEEP
+                f"{cluster_id} is not deleted",
+                "it has several subnets, so it was not created by a restore test",
+                _KEEP_HINT,
             )
         for precondition in self.use(SafetyChecks).before_all(cluster, SafetyCheck.HOLD, waivers={}):
             precondition.check()
         return cluster
 
 
-def _tried(attempt: Attempt, inputs: DrillInputs, cluster_id: str) -> str:
+def _run_attempt(attempt: Attempt, inputs: DrillInputs, cluster_id: str) -> str:
+    """Run an attempt. If AWS refuses or does not respond, return the error text, so that it is retried."""
     try:
         return attempt(inputs, cluster_id)
     except (Unreachable, CloudHsmRefusal) as error:

@@ -1,7 +1,11 @@
-"""Restores a backup into a temporary cluster and compares it with a manifest: the plans and their steps.
+"""Plans and runs restore tests (drills), for `backup drill` and `recovery clean`.
 
-Once the temporary cluster exists, an error does not stop the operation: it becomes the result, the steps up to the
-comparison are skipped, and the cluster is deleted.
+A drill restores a backup into a temporary cluster, compares that with a manifest, and deletes it again. A manifest is a
+signed list of the keys and users that the source cluster had. A `Runner` performs each step of the plan; its `look`
+function tells a resumed operation whether the step has already happened.
+
+Once the temporary cluster exists, an error does not stop the operation. The error becomes the test's result, the steps
+up to the comparison are skipped, and the cluster is deleted.
 """
 
 from __future__ import annotations
@@ -68,23 +72,25 @@ from hsmctl.recovery.rules.interim import InterimEvidence
 from hsmctl.status.rules.drill_leftovers import NOUN, SOURCE_TAG, TAG, TEMPORARY, DrillLeftover, leftovers
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
-_COUNT_LIMIT = timedelta(minutes=10)
+_KEY_COUNT_TIMEOUT = timedelta(minutes=10)
 """How long to wait for the first key count of a new HSM in CloudWatch."""
-_UNRESTORABLE = (
+_UNRESTORABLE_NOTE = (
     "the backup is damaged, or AWS could not create an HSM in this AZ; test another backup to find out which"
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillOptions:
-    """What the operator chose for a drill; None for the default."""
+    """The options of `backup drill`; None stands for the default."""
 
     manifest: Path | None = None
     signer: Path | None = None
+    """The file with the public key that must have signed the manifest."""
     client: str | None = None
     subnet: str | None = None
     asks_passwords: bool = False
-    """Whether those that are not stored are asked for with the plan: no prompt may wait while an HSM costs money."""
+    """Whether passwords that are not stored are asked for during planning. No prompt may wait later, while an HSM is
+    being billed."""
 
 
 class Drills(Service):
@@ -102,67 +108,81 @@ class Drills(Service):
         )
 
     def plan_drill(self, backup: Backup, options: DrillOptions) -> Plan:
-        """Restore a backup into a temporary cluster, compare it with a manifest, and delete the cluster.
+        """Plan to restore a backup into a temporary cluster, compare it with a manifest, and delete the cluster.
 
-        Raises:
-            Conflict: there is no fitting manifest, subnet or client host, or the backup is not READY.
+        Raises Conflict if there is no suitable manifest, subnet or client host, or if the backup is not READY.
         """
         source = origin(backup)
-        drill = secrets.token_hex(8)
+        drill_id = secrets.token_hex(8)
         clusters = self.plane.clusters()
-        signed = self._manifest(backup, options)
-        cluster = next((each for each in clusters if each.cluster_id == source), None)
-        subnet = self._subnet(options.subnet, cluster)
-        restore = self._restore(backup, subnet, drill)
+        signed_manifest = self._load_manifest(backup, options)
+        cluster = next((candidate for candidate in clusters if candidate.cluster_id == source), None)
+        subnet = self._choose_subnet(options.subnet, cluster)
+        restore_plan = self._plan_restore(backup, subnet, drill_id)
         group = cluster.security_group if cluster and cluster.vpc_id == subnet.vpc_id else ""
         client = self.use(DrillReader).choose(source, options.client, group)
-        steps = (*restore.steps, *drill_steps(client, subnet.zone, self._comparison_inputs(backup, signed)))
-        inputs = DrillInputs(drill=drill, source=source, backup=backup.backup_id, region=restore.region)
-        checks = (each for each in restore.preconditions if not each.waived)
+        steps = (
+            *restore_plan.steps,
+            *drill_steps(client, subnet.zone, self._comparison_inputs(backup, signed_manifest)),
+        )
+        inputs = DrillInputs(drill=drill_id, source=source, backup=backup.backup_id, region=restore_plan.region)
+        checks = (precondition for precondition in restore_plan.preconditions if not precondition.waived)
         mtls_checks = self.use(MtlsGuard).check_restore(backup, [self.connection.clients.look(client.name)])
         return replace(
-            restore,
+            restore_plan,
             title=f"restore test of {backup.backup_id} of {source} in a temporary cluster",
             noun=NOUN,
             subject=f"drill-{source}",
             steps=inputs.added_to(steps),
-            preconditions=(_is_signed(signed), *checks, *mtls_checks, self._hsm_quota(clusters, client.hsms)),
-            warnings=tuple(_warnings(client, signed.manifest.taken_at, self._backup_time(backup))),
-            cost=self._cost(client.hsms, steps),
+            preconditions=(
+                _signature_precondition(signed_manifest),
+                *checks,
+                *mtls_checks,
+                self._check_hsm_quota(clusters, client.hsms),
+            ),
+            warnings=tuple(_warnings(client, signed_manifest.manifest.taken_at, self._backup_time(backup))),
+            cost=self._describe_cost(client.hsms, steps),
         )
 
     def plan_clean(self, cluster_id: str | None) -> Plan:
-        """Delete this temporary cluster, or the only one, and its backups."""
-        left = self._leftover(cluster_id)
-        if left.resume:
-            raise Conflict(left.cluster_id, "its restore test is still open", left.resume)
-        known = left.operation.plan.steps if left.operation else ()
-        steps = (*REMOVAL, *(step for step in known if step.action == DrillAction.UNCONFIGURE_CLIENT))
-        inputs = DrillInputs(drill=left.drill, source=left.source, backup=left.backup, region=self.plane.region)
-        steps = replace(inputs, temporary_cluster=left.cluster_id).added_to(steps)
-        warnings = () if known else ("its restore test is not in the journal; another machine may still be running it",)
-        title = f"delete {left.cluster_id}, the temporary cluster of a restore test"
-        return self.connection.plan(NOUN, title, None, steps, subject=left.cluster_id, warnings=warnings)
+        """Plan to delete a temporary cluster that a drill has left, and its backups; None selects the only one."""
+        leftover = self._find_leftover(cluster_id)
+        if leftover.resume:
+            raise Conflict(leftover.cluster_id, "its restore test is still open", leftover.resume)
+        original_steps = leftover.operation.plan.steps if leftover.operation else ()
+        steps = (*REMOVAL, *(step for step in original_steps if step.action == DrillAction.UNCONFIGURE_CLIENT))
+        inputs = DrillInputs(
+            drill=leftover.drill, source=leftover.source, backup=leftover.backup, region=self.plane.region
+        )
+        steps = replace(inputs, temporary_cluster=leftover.cluster_id).added_to(steps)
+        warnings = (
+            ()
+            if original_steps
+            else ("its restore test is not in the journal; another machine may still be running it",)
+        )
+        title = f"delete {leftover.cluster_id}, the temporary cluster of a restore test"
+        return self.connection.plan(NOUN, title, None, steps, subject=leftover.cluster_id, warnings=warnings)
 
-    def _leftover(self, cluster_id: str | None) -> DrillLeftover:
+    def _find_leftover(self, cluster_id: str | None) -> DrillLeftover:
         plane = self.plane
-        every = leftovers(self.account.described(), plane.backups(), self.connection.operations.all())
-        chosen = [each for each in every if cluster_id in (None, each.cluster_id)]
-        if not every:
+        all_leftovers = leftovers(self.account.described(), plane.backups(), self.connection.operations.all())
+        matches = [leftover for leftover in all_leftovers if cluster_id in (None, leftover.cluster_id)]
+        if not all_leftovers:
             raise Conflict(
                 "nothing to delete",
                 f"no leftovers of a restore test in {plane.region}",
                 Command("cluster list", cluster=None),
             )
-        if len(chosen) != 1:
-            names = ", ".join(each.cluster_id for each in every)
+        if len(matches) != 1:
+            names = ", ".join(leftover.cluster_id for leftover in all_leftovers)
             raise Conflict(cluster_id or "recovery clean", f"the temporary clusters are {names}", "give one of them")
-        return chosen[0]
+        return matches[0]
 
     def _backup_time(self, backup: Backup) -> datetime:
         return backup.created or self.clock.now()
 
-    def _manifest(self, backup: Backup, options: DrillOptions) -> VerifiedManifest:
+    def _load_manifest(self, backup: Backup, options: DrillOptions) -> VerifiedManifest:
+        """Verify the chosen or nearest manifest, and check that its crypto users' passwords are available."""
         file = options.manifest or self.use(Manifests).nearest(origin(backup), self._backup_time(backup))
         signed = self.use(Manifests).verified(file, options.signer)
         manifest = signed.manifest
@@ -174,7 +194,10 @@ class Drills(Service):
         return signed
 
     def _check_password(self, cluster_id: str, user: str, manifest: Path, *, asks: bool) -> None:
-        """Read the password of a crypto user of the manifest; without it, the drill could not pass."""
+        """Raise Conflict if the context has no password for a crypto user of the manifest.
+
+        Without it the drill could not pass. With `asks`, the password is read or prompted for now.
+        """
         has_stored_password = is_stored(self.connection.checking_source(cluster_id, user))
         if not has_stored_password and user not in self.connection.named_crypto_users(cluster_id):
             why = f"it lists the keys of {user}, whose password the context does not have"
@@ -183,129 +206,149 @@ class Drills(Service):
         if asks:
             self.connection.user_login(cluster_id, user)
 
-    def _subnet(self, wanted: str | None, cluster: Cluster | None) -> ClusterSubnet:
-        """Return this subnet, else one in which the source cluster works, else one of the context."""
-        own = (*(hsm.subnet_id for hsm in cluster.active_hsms), *cluster.subnets.values()) if cluster else ()
-        name = next(filter(None, (wanted, *own, *self.context.subnets.values())), "")
-        for subnet in self.use(AwsClusterPlacement).subnets([name]) if name else ():
+    def _choose_subnet(self, wanted: str | None, cluster: Cluster | None) -> ClusterSubnet:
+        """Return the requested subnet, or else one of the source cluster, or else one from the context."""
+        cluster_subnets = (
+            (*(hsm.subnet_id for hsm in cluster.active_hsms), *cluster.subnets.values()) if cluster else ()
+        )
+        subnet_id = next(filter(None, (wanted, *cluster_subnets, *self.context.subnets.values())), "")
+        for subnet in self.use(AwsClusterPlacement).subnets([subnet_id]) if subnet_id else ():
             return subnet
-        why = f"{name or 'the cluster of the backup'} is not in {self.plane.region}"
+        why = f"{subnet_id or 'the cluster of the backup'} is not in {self.plane.region}"
         raise Conflict("no subnet for the temporary cluster", why, "--subnet ID")
 
-    def _restore(self, backup: Backup, subnet: ClusterSubnet, drill: str) -> Plan:
+    def _plan_restore(self, backup: Backup, subnet: ClusterSubnet, drill_id: str) -> Plan:
         """Plan `cluster create --from-backup`. With one subnet, no KMS key store can ever use the cluster."""
         new = NewCluster(
             subnets=(subnet.subnet_id,),
             hsm_type=HSM_TYPE,
             mode="",
             retention_days=min(RETENTION_DAYS),
-            tags={"Name": "hsmctl-drill", TAG: drill, SOURCE_TAG: origin(backup)},
+            tags={"Name": "hsmctl-drill", TAG: drill_id, SOURCE_TAG: origin(backup)},
             backup=backup.backup_id,
         )
         return self.use(Clusters).plan_create(new, {SafetyCheck.ZONES: "temporary"})
 
     def _comparison_inputs(self, backup: Backup, signed: VerifiedManifest) -> ComparisonInputs:
-        taken = self._backup_time(backup)
+        backup_time = self._backup_time(backup)
         ready = ready_backups(self.use(Backups).usable(), origin(backup))
-        older = next((each.backup_id for each in ready if self._backup_time(each) < taken), "")
+        previous_backup_id = next(
+            (candidate.backup_id for candidate in ready if self._backup_time(candidate) < backup_time), ""
+        )
         return ComparisonInputs(
-            manifest=str(signed.file), sha256=signed.digest, backup_at=taken.isoformat(), older=older
+            manifest=str(signed.file), sha256=signed.digest, backup_at=backup_time.isoformat(), older=previous_backup_id
         )
 
-    def _hsm_quota(self, clusters: Sequence[Cluster], more: int) -> Precondition:
+    def _check_hsm_quota(self, clusters: Sequence[Cluster], new_hsms: int) -> Precondition:
         quota = self.use(AwsRecoveryAccount).quotas(self.plane.region).hsms
         used = sum(len(existing_hsms(cluster)) for cluster in clusters)
-        whose = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
+        quota_source = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
         return Precondition(
-            what=f"the account's quota allows {counted(more, 'more HSM')}",
+            what=f"the account's quota allows {counted(new_hsms, 'more HSM')}",
             problem="the account's HSM quota is reached",
-            holds=quota.documented or used + more <= quota.value,
+            holds=quota.documented or used + new_hsms <= quota.value,
             unknown=quota.documented,
-            why=f"{used} of {quota.value} HSMs ({whose})",
+            why=f"{used} of {quota.value} HSMs ({quota_source})",
             fix=MORE_QUOTA,
         )
 
-    def _cost(self, hsms: int, steps: Sequence[Step]) -> str:
-        time = f"{counted(hsms, 'HSM')} for about {lasting(sum((s.usual for s in steps if s.usual), timedelta()))}"
+    def _describe_cost(self, hsms: int, steps: Sequence[Step]) -> str:
+        usage = (
+            f"{counted(hsms, 'HSM')} for about "
+            f"{lasting(sum((step.usual for step in steps if step.usual), timedelta()))}"
+        )
         price = self.context.price_per_hour
         if price is None:
-            return f"{time}, at AWS's price per hour; " + SET_PRICE
-        return f"{time}, at {hsms * price:.2f} USD per hour"
+            return f"{usage}, at AWS's price per hour; " + SET_PRICE
+        return f"{usage}, at {hsms * price:.2f} USD per hour"
 
     def playbook(self) -> Playbook:
-        """Return how drills are run; clusters and HSMs are created as in every other plan."""
-        usual = self.use(ClusterSteps).playbook().runners
+        """Return the runner of each step of a drill; clusters and HSMs are created as in every other plan."""
+        cluster_runners = self.use(ClusterSteps).playbook().runners
         runners: Mapping[str, Runner] = {
-            ClusterAction.CREATE_CLUSTER: replace(usual[ClusterAction.CREATE_CLUSTER], look=self._find_by_tag),
-            # Without an answer the cluster may not be listed yet, and would be taken as deleted.
-            ClusterAction.WAIT_CLUSTER: _going_on(usual[ClusterAction.WAIT_CLUSTER], Conflict),
-            DrillAction.ADMIT_CLIENT: _going_on(Runner(self._admit)),
-            ClusterAction.CREATE_HSM: _going_on(usual[ClusterAction.CREATE_HSM]),
-            ClusterAction.WAIT_HSM: _going_on(usual[ClusterAction.WAIT_HSM]),
+            ClusterAction.CREATE_CLUSTER: replace(
+                cluster_runners[ClusterAction.CREATE_CLUSTER], look=self._find_by_tag
+            ),
+            # Continue only after a Conflict: without a response, an unlisted cluster would count as deleted.
+            ClusterAction.WAIT_CLUSTER: _continue_on_error(cluster_runners[ClusterAction.WAIT_CLUSTER], Conflict),
+            DrillAction.ADMIT_CLIENT: _continue_on_error(Runner(self._admit_client)),
+            ClusterAction.CREATE_HSM: _continue_on_error(cluster_runners[ClusterAction.CREATE_HSM]),
+            ClusterAction.WAIT_HSM: _continue_on_error(cluster_runners[ClusterAction.WAIT_HSM]),
             DrillAction.COMPARE_MANIFEST: Runner(
-                self._compare, self._find_recorded_result, uses=crypto_user_uses, secrets=self._secrets
+                self._compare, self._find_recorded_result, uses=crypto_user_uses, secrets=self._passwords_to_ask
             ),
             **self.use(DrillRemoval).runners(),
             DrillAction.UNCONFIGURE_CLIENT: Runner(self._unconfigure, uses=host_uses),
             DrillAction.REPORT_DRILL: Runner(self._report),
         }
-        return Playbook({action: _on_temporary(runner) for action, runner in runners.items()})
+        return Playbook({action: _target_temporary_cluster(runner) for action, runner in runners.items()})
 
     def result(self, step: Step) -> DrillResult:
-        """Return the recorded result of the drill with this step."""
-        found = self._result_of(step)
-        if found is None:
+        """Return the result that the journal has for the drill to which this step belongs."""
+        result = self._read_result(step)
+        if result is None:
             raise OperationFailed(
                 "the restore test has no result",
                 "its record in the journal is damaged",
                 Command("doctor", cluster=None),
             )
-        return found
+        return result
 
-    def _result_of(self, step: Step) -> DrillResult | None:
+    def _read_result(self, step: Step) -> DrillResult | None:
         return drill_results(self.journal.summary().records_of(RECORD)).get(DrillInputs.of(step.inputs).drill)
 
     def _find_by_tag(self, step: Step, _: StepResults) -> StepResults | None:
-        """Find the cluster by its tag: one that somebody else restored meanwhile must not be taken and deleted."""
-        drill = DrillInputs.of(step.inputs).drill
-        ours = (each for each in self.plane.clusters() if each.tags.get(TAG) == drill)
-        return next(({TEMPORARY: each.cluster_id} for each in ours), None)
+        """Find the cluster that an interrupted step has created.
 
-    def _admit(self, step: Step, found: StepResults) -> Wait[StepResults]:
+        Only the drill's tag counts, so that a cluster that somebody else has restored meanwhile is not adopted and
+        deleted.
+        """
+        drill_id = DrillInputs.of(step.inputs).drill
+        tagged_clusters = (cluster for cluster in self.plane.clusters() if cluster.tags.get(TAG) == drill_id)
+        return next(({TEMPORARY: cluster.cluster_id} for cluster in tagged_clusters), None)
+
+    def _admit_client(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         yield "calling AuthorizeSecurityGroupIngress"
-        cluster = self.account.cluster(found["cluster_id"])
+        cluster = self.account.cluster(earlier_results["cluster_id"])
         self.use(AwsClusterGroups).admit(cluster, AdmissionInputs.of(step.inputs).peers)
         return {}
 
-    def _compare(self, step: Step, found: StepResults) -> Wait[StepResults]:
-        result = _begun(step, found["cluster_id"], self.clock.now())
+    def _compare(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        """Compare the temporary cluster with the manifest, and record the result, even an error, in the journal."""
+        result = _initial_result(step, earlier_results["cluster_id"], self.clock.now())
         try:
-            result = _early_end_result(result, found) if "problem" in found else (yield from self._read(step, result))
+            result = (
+                _early_end_result(result, earlier_results)
+                if "problem" in earlier_results
+                else (yield from self._read_and_judge(step, result))
+            )
         except HsmctlError as error:
             result = replace(result, says=str(error), fix=error.hint)
         self.journal.append(RECORD, {"cluster": result.cluster_id, "what": str(result), "result": result})
         return {"result": str(result)}
 
-    def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
+    def _passwords_to_ask(self, step: Step, _: Operation) -> Iterator[StepSecret]:
+        """Yield the passwords of the source cluster's crypto users that are not stored and must be prompted for."""
         source = DrillInputs.of(step.inputs).source
         for user in self.connection.named_crypto_users(source):
             if not is_stored(self.connection.checking_source(source, user)):
                 yield StepSecret(read=partial(self.connection.user_login, source, user))
 
     def _find_recorded_result(self, step: Step, _: StepResults) -> StepResults | None:
-        result = self._result_of(step)
+        result = self._read_result(step)
         if result:
             return {"result": str(result)}
         return None
 
-    def _read(self, step: Step, base: DrillResult) -> Wait[DrillResult]:
+    def _read_and_judge(self, step: Step, base: DrillResult) -> Wait[DrillResult]:
+        """Read the temporary cluster and judge it; if it differs, judge again with the source cluster's changes."""
         client = DrillHostInputs.of(step.inputs)
         cluster = self.account.cluster(base.temporary_cluster)
         manifest = read_manifest(Path(base.manifest), base.manifest_sha256)
         yield f"running cloudhsm-cli on {client.host}"
         restored = self.use(DrillReader).read(client.host, cluster, manifest, own_file=bool(client.own_file))
         if manifest.hidden_keys and not restored.unread:
-            restored = replace(restored, count=(yield from self._count(cluster)))
+            restored = replace(restored, count=(yield from self._wait_for_key_count(cluster)))
         result = judge_drill(base, manifest, restored, InterimEvidence())
         if not result.differences:
             return result
@@ -316,29 +359,32 @@ class Drills(Service):
         )
         return judge_drill(base, manifest, restored, evidence)
 
-    def _count(self, cluster: Cluster) -> Wait[int | None]:
+    def _wait_for_key_count(self, cluster: Cluster) -> Wait[int | None]:
         """Return CloudWatch's count of the cluster's token keys; None if it does not arrive."""
 
-        def look() -> list[float]:
+        def read_counts() -> list[float]:
             ids = [hsm.hsm_id for hsm in cluster.active_hsms]
-            samples = self.use(AwsMetrics).samples(cluster.cluster_id, ids, KEY_METRIC, _COUNT_LIMIT)
+            samples = self.use(AwsMetrics).samples(cluster.cluster_id, ids, KEY_METRIC, _KEY_COUNT_TIMEOUT)
             return [values[-1].value for values in samples.values() if values]
 
-        says = "waiting for CloudWatch to count the keys of other users"
-        every = self.connection.poll_interval
+        message = "waiting for CloudWatch to count the keys of other users"
+        poll_interval = self.connection.poll_interval
         try:
-            counts = yield from until(look, bool, lambda _: says, clock=self.clock, every=every, limit=_COUNT_LIMIT)
+            counts = yield from until(
+                read_counts, bool, lambda _: message, clock=self.clock, every=poll_interval, limit=_KEY_COUNT_TIMEOUT
+            )
         except HsmctlError:
             return None
         return int(max(counts))
 
-    def _unconfigure(self, step: Step, found: StepResults) -> Wait[StepResults]:
+    def _unconfigure(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         client = DrillHostInputs.of(step.inputs)
         yield f"connecting to {client.host}"
-        self.use(DrillReader).unconfigure(client.host, found["cluster_id"], own_file=bool(client.own_file))
+        self.use(DrillReader).unconfigure(client.host, earlier_results["cluster_id"], own_file=bool(client.own_file))
         return {}
 
     def _report(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """End the operation, with DrillNotPassed unless the test passed. The cluster is deleted by then."""
         result = self.result(step)
         yield result.verdict
         if result.verdict is not DrillVerdict.PASSED:
@@ -346,10 +392,11 @@ class Drills(Service):
         return {}
 
 
-def _is_signed(signed: VerifiedManifest) -> Precondition:
+def _signature_precondition(signed: VerifiedManifest) -> Precondition:
+    """Return a precondition that shows the verified manifest in the plan. It always holds."""
     manifest = signed.manifest
-    holds = f"{counted(len(manifest.users), 'user')} and {manifest.scope.keys}"
-    why = f"{holds} at {instant(manifest.taken_at)}, signed by SHA-256 {signed.signer[:16]}…"
+    contents = f"{counted(len(manifest.users), 'user')} and {manifest.scope.keys}"
+    why = f"{contents} at {instant(manifest.taken_at)}, signed by SHA-256 {signed.signer[:16]}…"
     return Precondition(what="the manifest's signature is valid", holds=True, why=why)
 
 
@@ -361,67 +408,80 @@ def _warnings(client: DrillClient, manifest_at: datetime, backup_at: datetime) -
         yield f"while the keys are read, other users of cloudhsm-cli on {client.name} must give --cluster-id"
 
 
-def _on_temporary(runner: Runner) -> Runner:
-    """Return the runner with the temporary cluster as `cluster_id`; without a `look` its step is repeated."""
+def _target_temporary_cluster(runner: Runner) -> Runner:
+    """Wrap a runner so that it gets the temporary cluster's id as the earlier result `cluster_id`.
 
-    def known(step: Step, found: StepResults) -> StepResults:
-        return {**found, "cluster_id": found.get(TEMPORARY) or DrillInputs.of(step.inputs).temporary_cluster or ""}
+    A `cluster_id` that it returns is stored under `TEMPORARY`. If the runner has no `look`, an interrupted step is run
+    again.
+    """
 
-    def run(step: Step, found: StepResults) -> Wait[StepResults]:
-        news = yield from runner.run(step, known(step, found))
-        return {TEMPORARY if name == "cluster_id" else name: value for name, value in news.items()}
+    def add_cluster_id(step: Step, earlier_results: StepResults) -> StepResults:
+        return {
+            **earlier_results,
+            "cluster_id": earlier_results.get(TEMPORARY) or DrillInputs.of(step.inputs).temporary_cluster or "",
+        }
 
-    def look(step: Step, found: StepResults) -> StepResults | None:
+    def run(step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        step_results = yield from runner.run(step, add_cluster_id(step, earlier_results))
+        return {TEMPORARY if name == "cluster_id" else name: value for name, value in step_results.items()}
+
+    def look(step: Step, earlier_results: StepResults) -> StepResults | None:
         if runner.look:
-            return runner.look(step, known(step, found))
+            return runner.look(step, add_cluster_id(step, earlier_results))
         return None
 
     return Runner(run, look, late=runner.late, uses=runner.uses, secrets=runner.secrets)
 
 
-def _going_on(runner: Runner, after: type[HsmctlError] = HsmctlError) -> Runner:
-    """Return the runner whose error becomes the result `problem`, and which is skipped after an earlier problem."""
+def _continue_on_error(runner: Runner, error_type: type[HsmctlError] = HsmctlError) -> Runner:
+    """Wrap a runner so that its error becomes the result `problem`, and the operation goes on to clean up.
 
-    def run(step: Step, found: StepResults) -> Wait[StepResults]:
-        if "problem" in found:
+    The step is skipped if an earlier one had a problem. OperationFailed means that AWS could not restore the backup.
+
+    Args:
+        error_type: The other errors that are caught.
+    """
+
+    def run(step: Step, earlier_results: StepResults) -> Wait[StepResults]:
+        if "problem" in earlier_results:
             yield "skipped"
             return {}
         try:
-            return (yield from runner.run(step, found))
+            return (yield from runner.run(step, earlier_results))
         except OperationFailed as error:
-            news = {"problem": str(error), "restored": "no"}
-        except after as error:
-            news = {"problem": str(error), "fix": error.hint}
-        yield f"failed: {news['problem']}"
-        return news
+            step_results = {"problem": str(error), "restored": "no"}
+        except error_type as error:
+            step_results = {"problem": str(error), "fix": error.hint}
+        yield f"failed: {step_results['problem']}"
+        return step_results
 
     return replace(runner, run=run)
 
 
-def _begun(step: Step, temporary: str, now: datetime) -> DrillResult:
-    """Return a result without a verdict, with the next step for a bad backup."""
+def _initial_result(step: Step, temporary_cluster: str, now: datetime) -> DrillResult:
+    """Return a result that has no verdict yet. Its fix is the advice for the case that the backup is bad."""
     inputs = DrillInputs.of(step.inputs)
-    compared = ComparisonInputs.of(step.inputs)
-    older = compared.older
+    comparison = ComparisonInputs.of(step.inputs)
+    previous_backup_id = comparison.older
     return DrillResult(
         drill_id=inputs.drill,
         cluster_id=inputs.source,
         backup_id=inputs.backup,
-        backup_at=datetime.fromisoformat(compared.backup_at),
+        backup_at=datetime.fromisoformat(comparison.backup_at),
         region=inputs.region,
-        temporary_cluster=temporary,
-        manifest=compared.manifest,
-        manifest_sha256=compared.sha256,
+        temporary_cluster=temporary_cluster,
+        manifest=comparison.manifest,
+        manifest_sha256=comparison.sha256,
         at=now,
-        fix=Command("backup drill", cluster=None, options={"--backup": older})
-        if older
+        fix=Command("backup drill", cluster=None, options={"--backup": previous_backup_id})
+        if previous_backup_id
         else "repeat the restore test after the next backup",
     )
 
 
-def _early_end_result(base: DrillResult, found: StepResults) -> DrillResult:
-    """Return the result of a drill that did not get as far as reading."""
-    if "restored" not in found:
-        return replace(base, says=found["problem"], fix=found["fix"])
-    says = f"AWS could not restore an HSM from it: {found['problem']}"
-    return replace(base, verdict=DrillVerdict.FAILED, says=says, notes=(_UNRESTORABLE,))
+def _early_end_result(base: DrillResult, earlier_results: StepResults) -> DrillResult:
+    """Return the result of a drill in which a step failed before the temporary cluster could be read."""
+    if "restored" not in earlier_results:
+        return replace(base, says=earlier_results["problem"], fix=earlier_results["fix"])
+    says = f"AWS could not restore an HSM from it: {earlier_results['problem']}"
+    return replace(base, verdict=DrillVerdict.FAILED, says=says, notes=(_UNRESTORABLE_NOTE,))

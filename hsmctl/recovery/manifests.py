@@ -1,4 +1,9 @@
-"""Signs manifests of healthy clusters, keeps them in the state folder, and chooses the one for a drill."""
+"""Signs manifests of healthy clusters, stores them, and chooses the one for a restore test.
+
+A manifest is a signed list of a cluster's keys and users, without any secret. `recovery manifest` creates one from a
+sync check, and stores it in hsmctl's state folder. `backup drill` later compares a restored backup with it. The
+journal, hsmctl's log of operations, records each signing key, so that the key is trusted later.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +26,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvide
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_scope import KeyScope
 
-_RECORD = "manifest-signed"
-_NAME = "%Y%m%dT%H%M%S.%fZ.json"
+_JOURNAL_RECORD = "manifest-signed"
+_FILE_NAME_FORMAT = "%Y%m%dT%H%M%S.%fZ.json"
 
 
 @dataclass(frozen=True, slots=True)
 class VerifiedManifest:
-    """A manifest with a good signature."""
+    """A manifest with a valid signature, its file, and the file's SHA-256."""
 
     manifest: Manifest
     file: Path
@@ -47,113 +52,116 @@ class Manifests(Service):
     def sign(
         self, cluster: Cluster, key: SigningKey, *, host: str | None, copy: Path | None, seconds: float
     ) -> tuple[VerifiedManifest, KeyScope]:
-        """Read the cluster through a client host, sign its manifest and keep it; `copy` is a second file for it.
+        """Check the cluster through a client host, and sign and store its manifest.
 
-        It also returns whose keys were listed, and why those of others were not.
+        Returns the manifest and its scope: whose keys were listed, and why those of other users were not. Raises
+        Conflict unless the cluster is confirmed to be healthy.
 
-        Raises:
-            Conflict: the cluster was not seen to be healthy.
+        Args:
+            copy: A further file to write the manifest to; None for none.
         """
         self.use(KeyListings).ask_passwords(cluster.cluster_id)  # a prompt comes before the time limit starts
         report = self.use(EvidenceChecks).check(
             cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds, may_prompt=True
         )
-        scope = _healthy_scope(report)
-        manifest = _manifest(report.evidence, scope, self.clock.now())
+        scope = _require_healthy(report)
+        manifest = _build_manifest(report.evidence, scope, self.clock.now())
         signed = SignedManifest.of(manifest, key)
         if copy is not None:
             signed.write(copy)
-        what = {"cluster": cluster.cluster_id, "what": "manifest signed"}
-        self.journal.append(_RECORD, {**what, "sha256": signed.digest, "signer": signed.signer})
-        file = self.folder / cluster.cluster_id / manifest.taken_at.astimezone(UTC).strftime(_NAME)
+        record_fields = {"cluster": cluster.cluster_id, "what": "manifest signed"}
+        self.journal.append(_JOURNAL_RECORD, {**record_fields, "sha256": signed.digest, "signer": signed.signer})
+        file = self.folder / cluster.cluster_id / manifest.taken_at.astimezone(UTC).strftime(_FILE_NAME_FORMAT)
         signed.keep(file)
         return VerifiedManifest(manifest, copy or file, signed.digest, signed.signer), scope
 
     def kept(self, cluster_id: str) -> dict[datetime, Path]:
-        """The files of a cluster's manifests on this machine, by their time."""
-        found = {}
+        """Return the files of a cluster's manifests on this machine, by the time they were taken."""
+        files_by_time = {}
         for file in (self.folder / cluster_id).glob("*.json"):
             with suppress(ValueError):
-                found[datetime.strptime(file.name, _NAME).replace(tzinfo=UTC)] = file
-        return found
+                files_by_time[datetime.strptime(file.name, _FILE_NAME_FORMAT).replace(tzinfo=UTC)] = file
+        return files_by_time
 
     def nearest(self, cluster_id: str, backup_at: datetime) -> Path:
-        """The last manifest before a backup, else the first after it."""
-        kept = self.kept(cluster_id)
-        if not kept:
+        """Return the file of the last manifest before a backup, or else of the first one after it."""
+        files_by_time = self.kept(cluster_id)
+        if not files_by_time:
             hint = (
                 Command("recovery manifest", cluster=cluster_id, options={"--sign": Blank("KEY")})
                 + ", or give --manifest FILE"
             )
             raise Conflict(f"no manifest of {cluster_id}", "a restore test needs one to compare the backup with", hint)
-        return kept[max((at for at in kept if at <= backup_at), default=min(kept))]
+        return files_by_time[
+            max((taken_at for taken_at in files_by_time if taken_at <= backup_at), default=min(files_by_time))
+        ]
 
     def verified(self, file: Path, signer: Path | None) -> VerifiedManifest:
-        """The manifest in a file, signed by this public key or by one that the journal knows.
+        """Read a manifest that was signed by the key in the file `signer`, or else by a key in the journal.
 
-        Raises:
-            Conflict: it was changed.
-            Denied: its key is unknown.
+        Raises Conflict if the manifest was changed, and Denied if its key is unknown.
         """
         signed = SignedManifest.read(file, signer)
-        known = (record.get("signer") for record in self.journal.summary().records_of(_RECORD))
-        if signer is None and signed.signer not in known:
+        known_signers = (record.get("signer") for record in self.journal.summary().records_of(_JOURNAL_RECORD))
+        if signer is None and signed.signer not in known_signers:
             why = f"its signing key (SHA-256 {signed.signer}) is not in the journal"
             raise Denied(str(file), why, "give the signer's public key: --signer FILE")
         return VerifiedManifest(read_manifest(file, signed.digest), file.absolute(), signed.digest, signed.signer)
 
 
-def _manifest(seen: ClusterEvidence, scope: KeyScope, now: datetime) -> Manifest:
-    keys = key_entries(seen.keys or ())
+def _build_manifest(evidence: ClusterEvidence, scope: KeyScope, now: datetime) -> Manifest:
+    """Build a manifest from what a sync check has read. Keys that no user listed are only counted."""
+    keys = key_entries(evidence.keys or ())
     hidden_keys = 0
     if not scope.complete:
-        hidden_keys = max(0, min(seen.counts[KEY_METRIC].values()) - len(keys))
+        hidden_keys = max(0, min(evidence.counts[KEY_METRIC].values()) - len(keys))
     return Manifest(
-        cluster_id=seen.cluster_id,
+        cluster_id=evidence.cluster_id,
         taken_at=now,
-        as_user=seen.as_user,
+        as_user=evidence.as_user,
         listed_by=scope.listed_by,
         has_all_keys=scope.complete,
         hidden_keys=hidden_keys,
-        users=user_entries(seen.users or ()),
+        users=user_entries(evidence.users or ()),
         keys=keys,
     )
 
 
-def _healthy_scope(report: CoverageReport) -> KeyScope:
-    """Whose keys a report has, if it is a basis for a manifest.
-
-    Raises:
-        HsmctlError: it is none.
-    """
-    seen = report.evidence
-    scope = seen.key_scope
-    if seen.needs_no_login:
-        create = Command(
+def _require_healthy(report: CoverageReport) -> KeyScope:
+    """Return whose keys the sync check has listed; raise Conflict if a manifest cannot be based on it."""
+    evidence = report.evidence
+    scope = evidence.key_scope
+    if evidence.needs_no_login:
+        create_user_command = Command(
             "user create",
             Blank("NAME"),
-            cluster=seen.cluster_id,
+            cluster=evidence.cluster_id,
             options={"--role": "crypto-user", "--sink": Blank("PLACE"), "--save": True},
         )
-        raise Conflict("no crypto user can log in", "a restore test needs one", "create one, without keys: " + create)
-    if scope is None and seen.users is not None and not seen.failures:
+        raise Conflict(
+            "no crypto user can log in", "a restore test needs one", "create one, without keys: " + create_user_command
+        )
+    if scope is None and evidence.users is not None and not evidence.failures:
         raise Conflict("no crypto user", "only a crypto user can list keys", ADD_CRYPTO_USER)
-    against = _unhealthy(report)
-    if scope is None or against:
-        hint = Command("sync check", cluster=seen.cluster_id, options={"--via": "login"})
-        raise Conflict(f"cannot sign a manifest: {seen.cluster_id} could not be confirmed healthy", against, hint)
+    obstacle = _describe_obstacle(report)
+    if scope is None or obstacle:
+        hint = Command("sync check", cluster=evidence.cluster_id, options={"--via": "login"})
+        raise Conflict(f"cannot sign a manifest: {evidence.cluster_id} could not be confirmed healthy", obstacle, hint)
     return scope
 
 
-def _unhealthy(report: CoverageReport) -> str:
-    """Why the report is no basis for a manifest; empty if it is one. A failed login costs only that user's keys."""
-    seen = report.evidence
-    login_failures = set(map(str, seen.failed_logins.values())) if seen.keys is not None else set()
+def _describe_obstacle(report: CoverageReport) -> str:
+    """Return why a manifest cannot be based on the report; empty if it can.
+
+    A failed login is no obstacle, as long as some keys were listed: the manifest just lacks that user's keys.
+    """
+    evidence = report.evidence
+    login_failures = set(map(str, evidence.failed_logins.values())) if evidence.keys is not None else set()
     for problem in report.problems:
         if problem.says not in login_failures:
             return problem.sentence
-    if odd := (*seen.degraded, *seen.moving):
-        return f"not ACTIVE: {', '.join(odd)}"
-    if seen.keys is None or (seen.total or 0) > len(seen.keys):
+    if inactive_hsms := (*evidence.degraded, *evidence.moving):
+        return f"not ACTIVE: {', '.join(inactive_hsms)}"
+    if evidence.keys is None or (evidence.total or 0) > len(evidence.keys):
         return "not all keys were listed"
-    return "" if seen.counts.get(KEY_METRIC) else "CloudWatch has no key count"
+    return "" if evidence.counts.get(KEY_METRIC) else "CloudWatch has no key count"

@@ -1,4 +1,9 @@
-"""The kinds of files that recovery writes for its user."""
+"""Describes the manifest file that `recovery manifest --out` writes, for hsmctl's checks on output files.
+
+An existing file is replaced only if it matches the pattern `earlier`, and so is a manifest too. `beside` describes the
+signature and the public key that are written next to it. `refusal` and `failure` are the errors for a path that is
+refused and for a write that fails.
+"""
 
 from __future__ import annotations
 

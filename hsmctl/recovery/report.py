@@ -1,4 +1,9 @@
-"""Reads what a cluster's recovery depends on, at home and in other regions."""
+"""Collects the data for `recovery report`: whether a cluster can be restored, and whether it can fail over.
+
+The report's `home` part covers the cluster's own region: its backups, its manifest (a signed list of keys and users)
+and its restore tests (drills). A proof is a restore test that passed. The `standby` part covers the other region that
+is best prepared to take over. `rules/proof.py` and `rules/standby.py` turn what is read here into findings.
+"""
 
 from __future__ import annotations
 
@@ -28,40 +33,49 @@ from hsmctl.status.rules.drill_leftovers import leftovers
 
 
 class RecoveryReports(Service):
-    """Makes recovery reports. It changes nothing and needs no password."""
+    """Builds recovery reports. It changes nothing and needs no password."""
 
     def report(
         self, cluster: Cluster, *, seconds: float, region: str | None = None, most: timedelta = PROOF_AGE
     ) -> RecoveryReport:
-        """Report on a cluster; `region` is the one that should take over, `most` the maximum age of a proof."""
+        """Build the recovery report of a cluster.
+
+        Args:
+            seconds: The time limit. The search of the other regions gets half of it.
+            region: The region that should take over; None to search all.
+            most: The maximum age of the manifest and of the last restore test that passed.
+        """
         reads = TimedReads(self.clock, seconds)
         search = TimedReads(self.clock, seconds / 2)
-        searching = search.start_each(self._others(region), partial(self._region, cluster))
+        wait_for_regions = search.start_each(self._regions_to_search(region), partial(self._read_region, cluster))
         backups = self.plane.backups()
-        drills = self._drills(cluster.cluster_id)
-        past = self.use(Backups).drills()
-        home = tuple(self._home(cluster, backups, drills, past, most, reads))
-        usable = ready_backups(without_failed(backups, past), cluster.cluster_id)
-        newest = next((each.backup_id for each in usable), "BACKUP")
-        regions = searching()
-        if found := standby.best(regions, region):
-            copy = standby.of_copy(found, newest, past, self.clock.now())
-            away = (copy, *self._standby(cluster, found, max(1, len(cluster.active_hsms)), past, reads))
+        drills = self._drill_results(cluster.cluster_id)
+        past_drills = self.use(Backups).drills()
+        home_findings = tuple(self._home_findings(cluster, backups, drills, past_drills, most, reads))
+        usable_backups = ready_backups(without_failed(backups, past_drills), cluster.cluster_id)
+        newest_backup_id = next((backup.backup_id for backup in usable_backups), "BACKUP")
+        regions = wait_for_regions()
+        if standby_region := standby.best(regions, region):
+            copy_finding = standby.of_copy(standby_region, newest_backup_id, past_drills, self.clock.now())
+            standby_findings = (
+                copy_finding,
+                *self._standby_findings(cluster, standby_region, max(1, len(cluster.active_hsms)), past_drills, reads),
+            )
         else:
-            away = (standby.of_no_region(regions, newest),)
-        if proof.is_just_restored(cluster, backups, past, self.clock.now()):
-            home = tuple(proof.before_first_backup(finding, cluster) for finding in home)
-            away = (proof.before_first_backup(away[0], cluster), *away[1:])
+            standby_findings = (standby.of_no_region(regions, newest_backup_id),)
+        if proof.is_just_restored(cluster, backups, past_drills, self.clock.now()):
+            home_findings = tuple(proof.before_first_backup(finding, cluster) for finding in home_findings)
+            standby_findings = (proof.before_first_backup(standby_findings[0], cluster), *standby_findings[1:])
         return RecoveryReport(
             cluster_id=cluster.cluster_id,
-            level=worst((*home, *away)),
+            level=worst((*home_findings, *standby_findings)),
             proof=proof.newest_proof(drills),
-            home=home,
-            standby_region=found.name if found else region,
-            standby=away,
+            home=home_findings,
+            standby_region=standby_region.name if standby_region else region,
+            standby=standby_findings,
         )
 
-    def _others(self, wanted: str | None) -> list[str]:
+    def _regions_to_search(self, wanted: str | None) -> list[str]:
         others = [name for name in self.aws.regions() if name != self.plane.region]
         if wanted is not None and wanted not in others:
             why = "it is not another region of this account with CloudHSM"
@@ -70,61 +84,85 @@ class RecoveryReports(Service):
             return [wanted]
         return others
 
-    def _region(self, cluster: Cluster, name: str) -> StandbyRegion:
+    def _read_region(self, cluster: Cluster, name: str) -> StandbyRegion:
         plane = self.aws.plane_in(name, tries=2)
         return standby.standby_region(name, cluster, plane.clusters(), plane.backups())
 
-    def _drills(self, cluster_id: str) -> list[DrillResult]:
+    def _drill_results(self, cluster_id: str) -> list[DrillResult]:
         """Return the cluster's drills, newest first."""
-        every = drill_results(self.journal.summary().records_of(RECORD)).values()
-        return sorted((each for each in every if each.cluster_id == cluster_id), key=lambda each: each.at)[::-1]
+        all_results = drill_results(self.journal.summary().records_of(RECORD)).values()
+        return sorted(
+            (result for result in all_results if result.cluster_id == cluster_id), key=lambda result: result.at
+        )[::-1]
 
-    def _home(
+    def _home_findings(
         self,
         cluster: Cluster,
         backups: Sequence[Backup],
         drills: list[DrillResult],
-        past: Sequence[PastDrill],
-        most: timedelta,
+        past_drills: Sequence[PastDrill],
+        max_age: timedelta,
         reads: TimedReads,
     ) -> Iterator[RecoveryFinding]:
-        name = cluster.cluster_id
+        """Yield the findings on leftovers of drills, the customer CA, the backup, the manifest and the drills.
+
+        Args:
+            drills: This cluster's full drill results, newest first.
+            past_drills: The outcomes of all drills, which tell which backups have failed one.
+        """
+        cluster_id = cluster.cluster_id
         now = self.clock.now()
         operations = self.connection.operations.current()
-        left = [each for each in leftovers(self.plane.clusters(), backups, operations) if each.source == name]
-        running = [each.operation_id for each in operations if self.connection.operations.holder(each)]
-        yield from proof.of_leftovers(left, running)
+        own_leftovers = [
+            leftover
+            for leftover in leftovers(self.plane.clusters(), backups, operations)
+            if leftover.source == cluster_id
+        ]
+        running_ids = [
+            operation.operation_id for operation in operations if self.connection.operations.holder(operation)
+        ]
+        yield from proof.of_leftovers(own_leftovers, running_ids)
         yield proof.of_customer_ca(reads.start("the customer CA", lambda: self.use(FileCustomerCa).located(cluster))())
         parking = self.use(ParkedClusters).parking(cluster)
         if parking and parking.risk:
             yield RecoveryFinding("backup", BAD, parking.risk, str(parking.fix))
         else:
-            yield proof.of_backup(cluster, without_failed(backups, past), now)
-        yield proof.of_manifest(name, max(self.use(Manifests).kept(name), default=None), now, most)
-        yield from proof.of_bad_drills(drills, unresolved_failure(name, past), now)
-        yield proof.of_proof(name, proof.newest_proof(drills), now, most)
+            yield proof.of_backup(cluster, without_failed(backups, past_drills), now)
+        yield proof.of_manifest(cluster_id, max(self.use(Manifests).kept(cluster_id), default=None), now, max_age)
+        yield from proof.of_bad_drills(drills, unresolved_failure(cluster_id, past_drills), now)
+        yield proof.of_proof(cluster_id, proof.newest_proof(drills), now, max_age)
 
-    def _standby(
-        self, cluster: Cluster, region: StandbyRegion, hsms: int, past: Sequence[PastDrill], reads: TimedReads
+    def _standby_findings(
+        self,
+        cluster: Cluster,
+        region: StandbyRegion,
+        hsm_count: int,
+        past_drills: Sequence[PastDrill],
+        reads: TimedReads,
     ) -> Iterator[RecoveryFinding]:
-        quotas = reads.start("Service Quotas", lambda: self.use(AwsRecoveryAccount).quotas(region.name))
+        """Yield the findings on the region's quotas, clone and clients, for a cluster with this many HSMs."""
+        wait_for_quotas = reads.start("Service Quotas", lambda: self.use(AwsRecoveryAccount).quotas(region.name))
         clients = self._ready_clients(cluster, region, reads)
-        yield from standby.of_quotas(region, hsms, quotas())
-        yield standby.of_clone(region, hsms, past, self.clock.now())
+        yield from standby.of_quotas(region, hsm_count, wait_for_quotas())
+        yield standby.of_clone(region, hsm_count, past_drills, self.clock.now())
         yield standby.of_clients(region, clients)
 
     def _ready_clients(self, cluster: Cluster, region: StandbyRegion, reads: TimedReads) -> dict[str, Outcome[bool]]:
-        """Find the ready clients among the hosts of the cluster and those of its clone, which can all take over."""
+        """Return for each client whether it is ready to use the standby region.
+
+        If a clone runs there, the hosts of both clusters count, and must be configured for the clone's HSMs. Otherwise
+        a client's instance or network interface must be in that region.
+        """
         if region.clone and region.clone.active_hsms:
             usable = self.connection.clients.names()
             hosts = (*self.connection.host_names(cluster, usable), *self.connection.host_names(region.clone, usable))
-            return reads.start_each(tuple(dict.fromkeys(hosts)), partial(self._uses, region.clone))()
+            return reads.start_each(tuple(dict.fromkeys(hosts)), partial(self._is_configured_for, region.clone))()
         entries = self.connection.context_of(cluster).clients
         sources = {entry.name: entry.source for entry in entries if entry.source.startswith(("i-", "eni-"))}
         return reads.start_each(
             list(sources), lambda name: bool(self.use(AwsClusterGroups).addresses(region.name, sources[name]))
         )()
 
-    def _uses(self, clone: Cluster, host: str) -> bool:
+    def _is_configured_for(self, clone: Cluster, host: str) -> bool:
         entries = entries_for(self.connection.clients.look(host), clone)
         return any(knows(entry, clone.active_hsms) for entry in entries.values())

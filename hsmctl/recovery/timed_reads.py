@@ -1,4 +1,8 @@
-"""Reads that run at the same time and share one time limit."""
+"""Runs several reads in parallel under one shared time limit.
+
+`recovery report`, `cluster what-if` and `cluster capacity` use it to query AWS and client hosts. Each read ends in an
+`Outcome`, a value or an error, so that one slow or failing source does not hide the others.
+"""
 
 from __future__ import annotations
 
@@ -13,23 +17,23 @@ T = TypeVar("T")
 
 
 class TimedReads:
-    """Starts reads. Each start returns a function that waits for the outcome; it is called once."""
+    """Starts reads in the background. Each start returns a function, to be called once, that waits for them."""
 
     def __init__(self, clock: Clock, seconds: float) -> None:
         self._clock = clock
         self.deadline = clock.monotonic() + seconds
 
     def start(self, name: str, read: Callable[[], T]) -> Callable[[], Outcome[T]]:
-        """Start one read; `name` is what answers."""
+        """Start one read; `name` is its source, such as "CloudWatch", for the error if it times out."""
         wait = self.start_each([name], lambda _: read())
         return lambda: wait()[name]
 
     def start_each(self, names: Sequence[str], read: Callable[[str], T]) -> Callable[[], dict[str, Outcome[T]]]:
-        """Start a read for each name."""
-        fan = FanOut(names, read, self._clock)
+        """Start `read(name)` for each name. A read that misses the deadline gets a timeout error as its outcome."""
+        fan_out = FanOut(names, read, self._clock)
 
         def wait() -> dict[str, Outcome[T]]:
-            arrived = dict(fan.outcomes(self.deadline))
+            arrived = dict(fan_out.outcomes(self.deadline))
             return {name: arrived.get(index) or late(name) for index, name in enumerate(names)}
 
         return wait

@@ -1,4 +1,8 @@
-"""Reads what depends on the HSMs of a cluster: keys, clients and KMS key stores."""
+"""Collects the facts for `cluster what-if`: a cluster's keys, backups, clients and KMS key stores.
+
+Everything is read in parallel under one time limit. `rules/what_if.py` then works out from the `LossFacts` what the
+loss of an HSM, a zone or the region would mean.
+"""
 
 from __future__ import annotations
 
@@ -26,26 +30,31 @@ from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.token.rules.replica import inventories_of
 
-_KEY_PART = 0.9
-"""The part of the time limit for the keys, so that what was read of them still arrives."""
+_KEY_TIME_SHARE = 0.9
+"""The share of the time limit for reading keys. It is below 1, so that a partial result still arrives in time."""
 
 
 class WhatIfs(Service):
-    """Collects the facts of a what-if. It changes nothing and uses no key."""
+    """Collects the facts for `cluster what-if`. It changes nothing and uses no key."""
 
     def facts(self, cluster: Cluster, seconds: float, *, via: str | None = None, may_prompt: bool = False) -> LossFacts:
-        """Read everything at the same time; what fails or is late is kept as such.
+        """Read all facts in parallel; a read that fails or times out is kept as an error.
 
-        `via` is the evidence about keys: `control` for counts alone, `login` for a listing that counts cannot replace.
+        Args:
+            via: The evidence about keys: `control` for AWS's counts alone, `login` for a listing that counts cannot
+                replace, or None for the best that is available.
+            may_prompt: Whether passwords that are not stored may be asked for.
         """
         if may_prompt and via != "control":
             self.use(KeyListings).ask_passwords(cluster.cluster_id)
         reads = TimedReads(self.clock, seconds)
-        keys = reads.start("the keys", lambda: self._keys(cluster, _KEY_PART * seconds, via, may_prompt=may_prompt))
-        unhealthy = reads.start("CloudWatch", lambda: self._unhealthy(cluster))
+        keys = reads.start(
+            "the keys", lambda: self._read_keys(cluster, _KEY_TIME_SHARE * seconds, via, may_prompt=may_prompt)
+        )
+        unhealthy = reads.start("CloudWatch", lambda: self._read_unhealthy_hsms(cluster))
         backups = reads.start("CloudHSM", lambda: self.use(Backups).usable(cluster.cluster_id))
         stores = reads.start("KMS", self.connection.key_stores.all)
-        clients = self._clients(cluster, reads)
+        clients = self._read_clients(cluster, reads)
         return LossFacts(
             cluster=cluster,
             unhealthy=unhealthy(),
@@ -56,35 +65,41 @@ class WhatIfs(Service):
             needs_key_list=via == "login",
         )
 
-    def _unhealthy(self, cluster: Cluster) -> frozenset[str]:
+    def _read_unhealthy_hsms(self, cluster: Cluster) -> frozenset[str]:
         unhealthy = self.use(SafetyChecks).unhealthy(cluster)
         if isinstance(unhealthy, Failed):
             raise unhealthy.error
         return unhealthy.value & {hsm.hsm_id for hsm in cluster.active_hsms}
 
-    def _clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
+    def _read_clients(self, cluster: Cluster, reads: TimedReads) -> tuple[ClientFacts, ...]:
+        """Read each client's configuration from its host, and its position in the network from AWS."""
         entries = self.use(ExpectedClients).entries(cluster)
         sources = {entry.name: named_client(entry.source, entry.name) for entry in entries if entry.source}
         hosts = self.connection.host_names(cluster, self.connection.clients.names())
-        looking = reads.start_each(hosts, self.connection.clients.look)
+        wait_for_states = reads.start_each(hosts, self.connection.clients.look)
         places: dict[str, Outcome[ClientPlace]] = {}
         if sources and cluster.active_hsms:
-            found = reads.start("the network", lambda: self._places(without_absent_hsms(cluster), sources))()
-            places = {name: found if isinstance(found, Failed) else Ok(found.value[name]) for name in sources}
-        states = looking()
+            network = reads.start("the network", lambda: self._locate_clients(without_absent_hsms(cluster), sources))()
+            places = {name: network if isinstance(network, Failed) else Ok(network.value[name]) for name in sources}
+        states = wait_for_states()
         return tuple(ClientFacts(name, states.get(name), places.get(name)) for name in {**states, **sources})
 
-    def _places(self, cluster: Cluster, clients: Mapping[str, Client]) -> dict[str, ClientPlace]:
+    def _locate_clients(self, cluster: Cluster, clients: Mapping[str, Client]) -> dict[str, ClientPlace]:
+        """Find each client's zone and the HSMs that it cannot reach, with the analysis of `net explain`."""
         families = dict.fromkeys(family for client in clients.values() for family in client.families or (4,))
-        ends = Endpoints(cluster=cluster, clients=tuple(clients.values()), families=tuple(families))
-        inquiry = load(self.use(NetCollector).collect(ends).document)
+        endpoints = Endpoints(cluster=cluster, clients=tuple(clients.values()), families=tuple(families))
+        inquiry = load(self.use(NetCollector).collect(endpoints).document)
         pairs = explain(inquiry).pairs
         snapshot = inquiry.snapshot
         zones = {zone: hsm.zone for hsm in cluster.hsms if (zone := _zone_id(locate_hsm(snapshot, hsm, 4)))}
-        return {name: _place(client, snapshot, zones, pairs) for name, client in clients.items()}
+        return {name: _locate_one_client(client, snapshot, zones, pairs) for name, client in clients.items()}
 
-    def _keys(self, cluster: Cluster, seconds: float, via: str | None, *, may_prompt: bool) -> KeyFacts:
-        """Where keys are: on each HSM of the lab if one user sees all of them, else as a client host reports."""
+    def _read_keys(self, cluster: Cluster, seconds: float, via: str | None, *, may_prompt: bool) -> KeyFacts:
+        """Read which HSMs have which keys.
+
+        In the lab, hsmctl's emulator, each HSM is listed separately if one user can see all keys. Otherwise the
+        evidence is AWS's key counts and, if a crypto user can log in, a client host's listing.
+        """
         connection = self.connection
         deadline = self.clock.monotonic() + seconds
         context = connection.context_of(cluster)
@@ -101,15 +116,21 @@ class WhatIfs(Service):
         )
 
 
-def _place(client: Client, snapshot: Snapshot, zones: Mapping[str, str], pairs: Sequence[PairResult]) -> ClientPlace:
-    """`zones` are the names of zones by their ids, which are the same in every account."""
-    own = [pair for pair in pairs if pair.client == client.name]
+def _locate_one_client(
+    client: Client, snapshot: Snapshot, zones: Mapping[str, str], pairs: Sequence[PairResult]
+) -> ClientPlace:
+    """Return one client's zone, and the HSMs to which its path is blocked or unknown.
+
+    Args:
+        zones: The name of each zone by its id, which is the same in every account.
+    """
+    client_pairs = [pair for pair in pairs if pair.client == client.name]
     return ClientPlace(
         zone=zones.get(_zone_id(locate_client(snapshot, client, next(iter(client.families), 4), None)), ""),
-        blocked=frozenset(pair.hsm for pair in own if pair.verdict is NetVerdict.BLOCKED),
-        unknown=frozenset(pair.hsm for pair in own if pair.verdict is NetVerdict.UNKNOWN),
+        blocked=frozenset(pair.hsm for pair in client_pairs if pair.verdict is NetVerdict.BLOCKED),
+        unknown=frozenset(pair.hsm for pair in client_pairs if pair.verdict is NetVerdict.UNKNOWN),
     )
 
 
-def _zone_id(found: Located) -> str:
-    return found.endpoint.subnet.zone if found.endpoint and found.endpoint.subnet else ""
+def _zone_id(location: Located) -> str:
+    return location.endpoint.subnet.zone if location.endpoint and location.endpoint.subnet else ""

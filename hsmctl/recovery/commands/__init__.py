@@ -1,1 +1,1 @@
-"""The commands of recovery."""
+"""The commands `recovery`, `backup drill`, `cluster what-if` and `cluster capacity`."""

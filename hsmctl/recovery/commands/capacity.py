@@ -1,4 +1,8 @@
-"""`cluster capacity`: the used part of each limit, with a forecast."""
+"""The command `cluster capacity`, which shows how much of each limit is used, with a forecast.
+
+`Capacities` measures the limits on keys, users, sessions, HSMs and clusters. This module prints them as a table, as
+JSON, or as a result for monitoring systems, and derives the exit code from the worst of them.
+"""
 
 from __future__ import annotations
 
@@ -20,18 +24,18 @@ from hsmctl.recovery.rules.capacity import LimitUse
 from hsmctl.recovery.rules.finding import OK, worst
 
 _COLUMNS: tuple[Column[LimitUse], ...] = (
-    Column(title="", cell=lambda each: each.level.mark.glyph),
-    Column(title="WHAT", cell=lambda each: each.name),
-    Column(title="USED", cell=lambda each: "–" if each.used is None else f"{each.used:,}", right=True),
-    Column(title="LIMIT", cell=lambda each: f"{each.limit:,}", right=True),
-    Column(title="%", cell=lambda each: "–" if each.percent is None else str(each.percent), right=True),
-    Column(title="FORECAST", cell=lambda each: each.forecast),
+    Column(title="", cell=lambda limit: limit.level.mark.glyph),
+    Column(title="WHAT", cell=lambda limit: limit.name),
+    Column(title="USED", cell=lambda limit: "–" if limit.used is None else f"{limit.used:,}", right=True),
+    Column(title="LIMIT", cell=lambda limit: f"{limit.limit:,}", right=True),
+    Column(title="%", cell=lambda limit: "–" if limit.percent is None else str(limit.percent), right=True),
+    Column(title="FORECAST", cell=lambda limit: limit.forecast),
 )
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterCapacity:
-    """The limits of one cluster."""
+    """The output of `cluster capacity`: the use of each limit of one cluster."""
 
     cluster_id: str
     limits: tuple[LimitUse, ...]
@@ -46,36 +50,41 @@ def capacity(session: Session, cluster: str | None) -> int:
     Exit code 1: 95 % of a limit are used, or it is reached within 30 days. 6: something is unknown.
     """
     session.check_account()
-    chosen = session.connection.account.only(cluster)
-    session.end_if_parked(session, chosen)
-    found = session.connection.use(Capacities).read(chosen, seconds_left())
-    code = worst(each.finding for each in found).exit_code
-    return session.show(CAPACITY, ClusterCapacity(chosen.cluster_id, found), region=chosen.region, code=code)
+    selected_cluster = session.connection.account.only(cluster)
+    session.end_if_parked(session, selected_cluster)
+    limits = session.connection.use(Capacities).read(selected_cluster, seconds_left())
+    code = worst(limit.finding for limit in limits).exit_code
+    return session.show(
+        CAPACITY, ClusterCapacity(selected_cluster.cluster_id, limits), region=selected_cluster.region, code=code
+    )
 
 
 verbs = (capacity,)
 
 
-def _lines(shown: ClusterCapacity, page: Page) -> Iterator[str]:
+def _capacity_lines(shown: ClusterCapacity, page: Page) -> Iterator[str]:
     lines = table(_COLUMNS, shown.limits, wide=page.wide, width=page.width)
     yield from with_next_steps(lines, [limit.finding.fix for limit in shown.limits])
-    if notes := [f"{each.name}: {each.note}" for each in shown.limits if each.note]:
+    if notes := [f"{limit.name}: {limit.note}" for limit in shown.limits if limit.note]:
         yield from ("", *notes)
 
 
-def _check(shown: ClusterCapacity) -> Check:
-    known = {each.name.lower().replace(" ", "_"): each.percent for each in shown.limits if each.percent is not None}
-    figures = {f"{name}_percent": percent for name, percent in known.items()}
+def _monitoring_result(shown: ClusterCapacity) -> Check:
+    """Summarize the limits for the monitoring formats, with the used percentage of each as a metric."""
+    percentages = {
+        limit.name.lower().replace(" ", "_"): limit.percent for limit in shown.limits if limit.percent is not None
+    }
+    figures = {f"{name}_percent": percent for name, percent in percentages.items()}
     return check_of(
-        {shown.cluster_id: [each.finding for each in shown.limits]}, "no limit is close to being reached", figures
+        {shown.cluster_id: [limit.finding for limit in shown.limits]}, "no limit is close to being reached", figures
     )
 
 
 CAPACITY: View[ClusterCapacity] = View(
     schema="cluster.capacity@1",
     document=ClusterCapacity,
-    lines=_lines,
-    names=lambda shown: [each.name for each in shown.limits if each.level is not OK],
+    lines=_capacity_lines,
+    names=lambda shown: [limit.name for limit in shown.limits if limit.level is not OK],
     items=lambda shown: shown.limits,
-    check=_check,
+    check=_monitoring_result,
 )

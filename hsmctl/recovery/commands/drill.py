@@ -1,4 +1,9 @@
-"""`backup drill`: restore a backup into a temporary cluster and compare it with a manifest."""
+"""The command `backup drill`, which tests that a backup can be restored.
+
+A drill, or restore test, restores the backup into a temporary cluster, compares that with a manifest, and deletes it
+again. A manifest is a signed list of the original cluster's keys and users. `Drills` builds the plan, `run_change` has
+it confirmed, and this module then prints the verdict.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,7 @@ from hsmctl.cli.view import Page, View
 from hsmctl.cluster.backups import Backups
 from hsmctl.recovery.rules.drill import DrillNotPassed, DrillResult, origin
 
-_SHOWN = 20
+_MAX_DIFFERENCES_SHOWN = 20
 _FILE = click.Path(path_type=Path)
 
 
@@ -72,32 +77,33 @@ def drill(
     """
     from hsmctl.recovery.drills import DrillOptions, Drills
 
-    def make() -> Plan:
-        wanted = DrillOptions(
+    def make_plan() -> Plan:
+        drill_options = DrillOptions(
             manifest=manifest, signer=signer, client=client, subnet=subnet, asks_passwords=not options.dry_run
         )
-        return session.connection.use(Drills).plan_drill(_backup(session, cluster, backup), wanted)
+        return session.connection.use(Drills).plan_drill(_choose_backup(session, cluster, backup), drill_options)
 
-    return run_change(session, options, make, partial(_finish, session))
+    return run_change(session, options, make_plan, partial(_run_and_show_result, session))
 
 
 verbs = (drill,)
 
 
-def _backup(session: Session, cluster: str | None, name: str | None) -> Backup:
+def _choose_backup(session: Session, cluster: str | None, name: str | None) -> Backup:
     """Return the named backup, or the cluster's newest; the cluster can be deleted or in another region."""
     from hsmctl.recovery.drills import Drills
 
     connection = session.connection
     if name is None:
         return connection.use(Drills).newest(cluster or connection.account.only(None).cluster_id)
-    found = connection.use(Backups).show(name)
-    if cluster not in (None, origin(found)):
-        raise Conflict(name, f"it is a backup of {origin(found)}", Command("backup list", cluster=cluster))
-    return found
+    backup = connection.use(Backups).show(name)
+    if cluster not in (None, origin(backup)):
+        raise Conflict(name, f"it is a backup of {origin(backup)}", Command("backup list", cluster=cluster))
+    return backup
 
 
-def _finish(session: Session, plan: Plan, events: Iterator[Event]) -> int:
+def _run_and_show_result(session: Session, plan: Plan, events: Iterator[Event]) -> int:
+    """Run the confirmed plan, and print the test's result even if the test did not pass."""
     from hsmctl.recovery.drills import Drills
 
     with suppress(DrillNotPassed):
@@ -106,18 +112,18 @@ def _finish(session: Session, plan: Plan, events: Iterator[Event]) -> int:
     return session.show(DRILL, result, region=plan.region, code=result.verdict.exit_code)
 
 
-def _lines(result: DrillResult, page: Page) -> Iterator[str]:
+def _result_lines(result: DrillResult, page: Page) -> Iterator[str]:
     yield f"{result.verdict.mark.glyph} {result}"
     if result.differences[1:]:
-        shown = result.differences if page.wide else result.differences[:_SHOWN]
+        shown = result.differences if page.wide else result.differences[:_MAX_DIFFERENCES_SHOWN]
         yield from (f"  {difference.mismatch.mark.glyph} {difference}" for difference in shown)
-    more = (
+    full_list_command = (
         Command("recovery report", cluster=SAME_CLUSTER, options={"-o": "wide"})
-        if result.differences[_SHOWN:] and not page.wide
+        if result.differences[_MAX_DIFFERENCES_SHOWN:] and not page.wide
         else ""
     )
     facts = [
-        ("more", more),
+        ("more", full_list_command),
         ("backup", f"of {result.cluster_id}, taken {instant(result.backup_at)}"),
         ("manifest", result.manifest),
         ("deleted", f"{result.temporary_cluster}, its HSMs and its backups"),
@@ -128,5 +134,5 @@ def _lines(result: DrillResult, page: Page) -> Iterator[str]:
 
 
 DRILL: View[DrillResult] = View(
-    schema="backup.drill@1", document=DrillResult, lines=_lines, names=lambda result: [result.backup_id]
+    schema="backup.drill@1", document=DrillResult, lines=_result_lines, names=lambda result: [result.backup_id]
 )

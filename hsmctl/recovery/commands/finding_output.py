@@ -1,4 +1,8 @@
-"""Statements about recovery as text and as a check."""
+"""Formats the findings of `recovery report`, `cluster what-if` and `cluster capacity`.
+
+A `RecoveryFinding` is the result of one check: a topic, a level, a message in `says`, and a fix. `finding_lines`
+renders findings for the terminal, and `check_of` summarizes them for monitoring formats such as `-o nagios`.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +17,13 @@ from hsmctl.recovery.rules.finding import OK, RecoveryFinding, worst
 _TOPIC_WIDTH = 20
 
 
-def finding_lines(findings: Sequence[RecoveryFinding], page: Page, answers: Collection[str] = ()) -> Iterator[str]:
-    """Yield each statement that needs attention with its next step, and count the others; `-o wide` has them all.
+def finding_lines(findings: Sequence[RecoveryFinding], page: Page, always_shown: Collection[str] = ()) -> Iterator[str]:
+    """Yield each finding that needs attention with its fix, and count the others; `-o wide` shows them all.
 
-    The topics in `answers` are shown even if they are in order.
+    Args:
+        always_shown: The topics that are shown even if their check passed.
     """
-    shown = [finding for finding in findings if page.wide or finding.level is not OK or finding.topic in answers]
+    shown = [finding for finding in findings if page.wide or finding.level is not OK or finding.topic in always_shown]
     indent = min(_TOPIC_WIDTH, max((len(finding.title) for finding in shown), default=0)) + 6
     for finding in shown:
         yield from wrapped(f"  {finding.level.mark.glyph} {finding.title}  ", finding.says.split(), page.width, indent)
@@ -29,13 +34,21 @@ def finding_lines(findings: Sequence[RecoveryFinding], page: Page, answers: Coll
         yield f"  {OK.mark.glyph} {counted(passed, 'other check' if shown else 'check')} passed"
 
 
-def check_of(groups: Mapping[str, Sequence[RecoveryFinding]], fine: str, figures: Mapping[str, int]) -> Check:
-    """The verdict for monitoring: the first of the worst statements, or `fine`."""
-    every = [(scope, each) for scope, findings in groups.items() for each in findings]
-    level = worst(each for _, each in every)
-    says = next(f"{scope}: {each.title}: {each.says}" for scope, each in every if each.level is level)
+def check_of(groups: Mapping[str, Sequence[RecoveryFinding]], ok_message: str, figures: Mapping[str, int]) -> Check:
+    """Summarize findings for monitoring: the worst level, the first message with it, and a case for each finding.
+
+    Args:
+        groups: The findings by what they are about, such as a cluster id.
+        ok_message: The message if all checks passed.
+        figures: The metrics to report, by name.
+    """
+    scoped_findings = [(scope, finding) for scope, findings in groups.items() for finding in findings]
+    level = worst(finding for _, finding in scoped_findings)
+    worst_message = next(
+        f"{scope}: {finding.title}: {finding.says}" for scope, finding in scoped_findings if finding.level is level
+    )
     cases = [
-        Case(labels={"scope": scope, "topic": each.topic}, level=each.level.level, says=each.says)
-        for scope, each in every
+        Case(labels={"scope": scope, "topic": finding.topic}, level=finding.level.level, says=finding.says)
+        for scope, finding in scoped_findings
     ]
-    return Check(level=level.level, says=fine if level is OK else says, figures=figures, cases=cases)
+    return Check(level=level.level, says=ok_message if level is OK else worst_message, figures=figures, cases=cases)

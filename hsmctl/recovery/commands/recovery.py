@@ -1,4 +1,10 @@
-"""The noun `recovery`: the report, manifests, and the removal of what a drill left."""
+"""The commands `recovery report`, `recovery manifest` and `recovery clean`.
+
+A restore test (a drill in the code) restores a backup into a temporary cluster and compares it with a manifest, a
+signed list of keys and users. `manifest` signs such a list, and `clean` deletes what an unfinished test has left.
+`report` has two parts: `home` says whether the cluster can be restored in its own region, and `standby` whether another
+region could take over.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +33,8 @@ from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
 from hsmctl.sync.rules.key_scope import KeyScope
 
-_HOME = {BAD: "recovery is at risk", WARN: "restore test passed with warnings", OK: "restore test passed"}
-_STANDBY = {
+_HOME_HEADLINES = {BAD: "recovery is at risk", WARN: "restore test passed with warnings", OK: "restore test passed"}
+_STANDBY_HEADLINES = {
     BAD: "is not ready for failover",
     UNKNOWN: "could not be checked for failover",
     WARN: "will be ready for failover after the steps below",
@@ -38,7 +44,7 @@ _STANDBY = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ManifestWritten:
-    """A manifest that was signed."""
+    """The output of `recovery manifest`: a summary of the manifest that was signed."""
 
     cluster_id: str
     file: str
@@ -46,10 +52,12 @@ class ManifestWritten:
     as_user: str
     keys: int
     hidden_keys: int
+    """The number of keys that CloudWatch counted but no logged-in crypto user could list."""
     key_scope: KeyScope
     users: int
     sha256: str
     key_sha256: str
+    """The SHA-256 of the signer's public key."""
 
 
 @verb("report", "hsmctl -c prod recovery report", "hsmctl -c prod recovery report --max-age 30d -o nagios", checks=True)
@@ -72,10 +80,12 @@ def report(session: Session, cluster: str | None, target: str | None, max_age: f
 
     session.check_account()
     connection = session.connection
-    most = timedelta(seconds=max_age)
-    chosen = connection.account.only(cluster)
-    found = connection.use(RecoveryReports).report(chosen, seconds=seconds_left(), region=target, most=most)
-    return session.show(REPORT, found, region=chosen.region, code=found.level.exit_code)
+    age_limit = timedelta(seconds=max_age)
+    selected_cluster = connection.account.only(cluster)
+    recovery_report = connection.use(RecoveryReports).report(
+        selected_cluster, seconds=seconds_left(), region=target, most=age_limit
+    )
+    return session.show(REPORT, recovery_report, region=selected_cluster.region, code=recovery_report.level.exit_code)
 
 
 @verb(
@@ -109,12 +119,14 @@ def manifest(session: Session, cluster: str | None, key: str, copy: Path | None,
 
     session.check_account()
     connection = session.connection
-    chosen = connection.account.only(cluster)
+    selected_cluster = connection.account.only(cluster)
     prompt = Prompt(PromptKind.PASSPHRASE, key)
-    opened = connection.use(SigningKeyOpener).open(key, lambda: connection.asked(prompt, None))
-    signed, scope = connection.use(Manifests).sign(chosen, opened, host=client, copy=copy, seconds=seconds_left())
+    signing_key = connection.use(SigningKeyOpener).open(key, lambda: connection.asked(prompt, None))
+    signed, scope = connection.use(Manifests).sign(
+        selected_cluster, signing_key, host=client, copy=copy, seconds=seconds_left()
+    )
     written = ManifestWritten(
-        cluster_id=chosen.cluster_id,
+        cluster_id=selected_cluster.cluster_id,
         file=str(signed.file),
         taken_at=signed.manifest.taken_at,
         as_user=signed.manifest.as_user,
@@ -126,7 +138,7 @@ def manifest(session: Session, cluster: str | None, key: str, copy: Path | None,
         key_sha256=signed.signer,
     )
     return session.show(
-        MANIFEST, written, region=chosen.region, code=ExitCode.PARTIAL if scope.has_failed else ExitCode.OK
+        MANIFEST, written, region=selected_cluster.region, code=ExitCode.PARTIAL if scope.has_failed else ExitCode.OK
     )
 
 
@@ -151,22 +163,24 @@ noun = Noun("recovery", "Check disaster recovery: restore tests and failover.", 
 def _report_lines(shown: RecoveryReport, page: Page) -> Iterator[str]:
     home = worst(shown.home)
     standby = worst(shown.standby)
-    yield f"{home.mark.glyph} {page.clusters.short(shown.cluster_id)}: {_HOME[home]}"
+    yield f"{home.mark.glyph} {page.clusters.short(shown.cluster_id)}: {_HOME_HEADLINES[home]}"
     yield from finding_lines(shown.home, page)
-    yield f"{standby.mark.glyph} {shown.standby_region or 'a second region'} {_STANDBY[standby]}"
+    yield f"{standby.mark.glyph} {shown.standby_region or 'a second region'} {_STANDBY_HEADLINES[standby]}"
     yield from finding_lines(shown.standby, page)
 
 
-def _report_check(shown: RecoveryReport) -> Check:
+def _monitoring_result(shown: RecoveryReport) -> Check:
     findings = (*shown.home, *shown.standby)
-    fine = f"{_HOME[OK]}, and {shown.standby_region} {_STANDBY[OK]}"
-    return check_of({shown.cluster_id: findings}, fine, {"missing": sum(each.level is not OK for each in findings)})
+    ok_message = f"{_HOME_HEADLINES[OK]}, and {shown.standby_region} {_STANDBY_HEADLINES[OK]}"
+    return check_of(
+        {shown.cluster_id: findings}, ok_message, {"missing": sum(finding.level is not OK for finding in findings)}
+    )
 
 
 def _manifest_lines(shown: ManifestWritten, _: Page) -> Iterator[str]:
     scope = shown.key_scope
-    holds = f"{counted(shown.keys, 'key')} and {counted(shown.users, 'user')}"
-    yield f"{Mark.REPORTED.glyph} manifest of {shown.cluster_id}: {holds}"
+    contents = f"{counted(shown.keys, 'key')} and {counted(shown.users, 'user')}"
+    yield f"{Mark.REPORTED.glyph} manifest of {shown.cluster_id}: {contents}"
     yield f"  {scope.line}"
     yield from (f"  {failure}" for failure in scope.failures)
     if scope.fix:
@@ -179,9 +193,9 @@ REPORT: View[RecoveryReport] = View(
     schema="recovery.report@1",
     document=RecoveryReport,
     lines=_report_lines,
-    names=lambda shown: [each.topic for each in (*shown.home, *shown.standby) if each.level is not OK],
+    names=lambda shown: [finding.topic for finding in (*shown.home, *shown.standby) if finding.level is not OK],
     items=lambda shown: (*shown.home, *shown.standby),
-    check=_report_check,
+    check=_monitoring_result,
 )
 MANIFEST: View[ManifestWritten] = View(
     schema="recovery.manifest@1", document=ManifestWritten, lines=_manifest_lines, names=lambda shown: [shown.file]

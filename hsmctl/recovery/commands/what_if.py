@@ -1,4 +1,8 @@
-"""`cluster what-if`: what the loss of an HSM, a zone or the region would mean."""
+"""The command `cluster what-if`, which shows what the loss of an HSM, a zone or the region would mean.
+
+`WhatIfs` reads the cluster's keys, clients and KMS key stores once. `rules/what_if.py` then works out a `LossOutcome`
+for each assumed loss, and this module prints their findings. Nothing is changed.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ from hsmctl.recovery.what_if import WhatIfs
 
 
 def _select_region(ctx: click.Context, _: click.Parameter, region: str | None) -> str | None:
-    """Let --region also do what it does for every command."""
+    """Make this command's own `--region` also select the AWS region, as the global option does."""
     if region:
         ctx.ensure_object(Session).typed["region"] = region
     return region
@@ -67,28 +71,35 @@ def what_if(
     session.check_account()
     if hsm is not None:
         cluster = session.connection.account.with_hsm(hsm, cluster).cluster_id
-    chosen = session.connection.account.only(cluster)
-    if lost_region and lost_region != chosen.region:
-        raise UsageError(f"--region {lost_region}", f"{chosen.cluster_id} is in {chosen.region}", "give that region")
+    selected_cluster = session.connection.account.only(cluster)
+    if lost_region and lost_region != selected_cluster.region:
+        raise UsageError(
+            f"--region {lost_region}",
+            f"{selected_cluster.cluster_id} is in {selected_cluster.region}",
+            "give that region",
+        )
     if lost_region and zone is None and hsm is None:
-        found = _without_region(session, chosen, seconds_left())
+        outcomes = _simulate_region_loss(session, selected_cluster, seconds_left())
     else:
-        session.end_if_parked(session, chosen)
-        found = _without(session, chosen, losses(chosen, zone, hsm), via, seconds_left())
-    return session.show(WHAT_IF, found, region=chosen.region, code=worst(_findings(found)).exit_code)
+        session.end_if_parked(session, selected_cluster)
+        outcomes = _simulate_losses(session, selected_cluster, losses(selected_cluster, zone, hsm), via, seconds_left())
+    return session.show(
+        WHAT_IF, outcomes, region=selected_cluster.region, code=worst(_all_findings(outcomes)).exit_code
+    )
 
 
 verbs = (what_if,)
 
 
-def _without(
-    session: Session, cluster: Cluster, lost: Sequence[Loss], via: str | None, seconds: float
+def _simulate_losses(
+    session: Session, cluster: Cluster, assumed_losses: Sequence[Loss], via: str | None, seconds: float
 ) -> tuple[LossOutcome, ...]:
     facts = session.connection.use(WhatIfs).facts(cluster, seconds, via=via, may_prompt=True)
-    return tuple(after(facts, loss) for loss in lost)
+    return tuple(after(facts, loss) for loss in assumed_losses)
 
 
-def _without_region(session: Session, cluster: Cluster, seconds: float) -> tuple[LossOutcome, ...]:
+def _simulate_region_loss(session: Session, cluster: Cluster, seconds: float) -> tuple[LossOutcome, ...]:
+    """Return the outcome of losing the region, with findings on whether another region could take over."""
     from hsmctl.recovery.report import RecoveryReports
 
     connection = session.connection
@@ -97,31 +108,31 @@ def _without_region(session: Session, cluster: Cluster, seconds: float) -> tuple
     return (after(facts, Loss("region", cluster.region), standby),)
 
 
-def _findings(shown: Sequence[LossOutcome]) -> list[RecoveryFinding]:
-    return [finding for each in shown for finding in each.findings]
+def _all_findings(outcomes: Sequence[LossOutcome]) -> list[RecoveryFinding]:
+    return [finding for outcome in outcomes for finding in outcome.findings]
 
 
-_ANSWERS = ("HSMs", "capacity", "keys", "backup copy", "clone")
-"""The topics that say what is left, which is what was asked."""
+_ALWAYS_SHOWN_TOPICS = ("HSMs", "capacity", "keys", "backup copy", "clone")
+"""The topics that say what would remain. They answer the operator's question, so they are shown even if OK."""
 
 
-def _lines(shown: tuple[LossOutcome, ...], page: Page) -> Iterator[str]:
-    for each in shown:
-        yield f"{each.level.mark.glyph} {page.clusters.short(each.cluster_id)}: if {each.loss.name} fails"
-        yield from finding_lines(each.findings, page, _ANSWERS)
+def _outcome_lines(outcomes: tuple[LossOutcome, ...], page: Page) -> Iterator[str]:
+    for outcome in outcomes:
+        yield f"{outcome.level.mark.glyph} {page.clusters.short(outcome.cluster_id)}: if {outcome.loss.name} fails"
+        yield from finding_lines(outcome.findings, page, _ALWAYS_SHOWN_TOPICS)
 
 
-def _check(shown: tuple[LossOutcome, ...]) -> Check:
-    groups = {f"without {each.loss.name}": each.findings for each in shown}
-    fewest = min(len(each.hsms_left) for each in shown)
+def _monitoring_result(outcomes: tuple[LossOutcome, ...]) -> Check:
+    groups = {f"without {outcome.loss.name}": outcome.findings for outcome in outcomes}
+    fewest = min(len(outcome.hsms_left) for outcome in outcomes)
     return check_of(groups, f"at least {fewest} HSMs would remain", {"hsms_left": fewest})
 
 
 WHAT_IF: View[tuple[LossOutcome, ...]] = View(
     schema="cluster.what-if@1",
     document=tuple[LossOutcome, ...],
-    lines=_lines,
-    names=lambda shown: [each.loss.name for each in shown if each.level is BAD],
+    lines=_outcome_lines,
+    names=lambda shown: [outcome.loss.name for outcome in shown if outcome.level is BAD],
     items=lambda shown: shown,
-    check=_check,
+    check=_monitoring_result,
 )

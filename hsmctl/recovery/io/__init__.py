@@ -1,1 +1,1 @@
-"""Files, client hosts and AWS, as recovery needs them."""
+"""Access to manifest files, client hosts and AWS quotas for the recovery commands."""

@@ -1,4 +1,7 @@
-"""Reads the quotas of a region."""
+"""Reads the account's quotas for CloudHSM clusters and HSMs in a region.
+
+`cluster capacity`, `recovery report` and `backup drill` use them to tell whether there is room for more.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +11,9 @@ from hsmctl.recovery.rules.capacity import RegionQuotas
 
 
 class AwsRecoveryAccount(Service):
-    """Service Quotas. Methods raise Denied and Unreachable."""
+    """Reads from AWS Service Quotas. Its methods raise Denied and Unreachable."""
 
     def quotas(self, region: str) -> RegionQuotas:
-        """The quotas; the documented defaults if they cannot be read."""
+        """Return the region's quotas, or AWS's documented defaults if they cannot be read."""
         placement = self.use(AwsClusterPlacement)
         return RegionQuotas(placement.quota(region), placement.hsm_quota(region))

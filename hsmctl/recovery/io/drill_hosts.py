@@ -1,6 +1,8 @@
-"""A second configuration file of cloudhsm-cli, in the home folder of the login on a client host.
+"""Manages a second configuration file for cloudhsm-cli on a client host, for a restore test (drill).
 
-Its name follows from the cluster's id, so that a resumed drill finds it.
+With that file, `drill_client.py` reads the test's temporary cluster without changing the host's regular configuration.
+The file is in the home folder of the login user. Its name is derived from the cluster's id, so that a resumed test
+finds it again. The shell scripts below read their argument from the first line of standard input.
 """
 
 from __future__ import annotations
@@ -17,55 +19,70 @@ from hsmctl.host.io.host_files import parse_configuration
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
 from hsmctl.host.rules.probe import PORTS
 
-_MISSING = "/nonexistent/hsmctl-drill"
-_TRY = """IFS= read -r cli; file=$(mktemp) || exit; trap 'rm -f "$file"' EXIT; cat > "$file"
+_NONEXISTENT_PATH = "/nonexistent/hsmctl-drill"
+_PROBE_SCRIPT = """IFS= read -r cli; file=$(mktemp) || exit; trap 'rm -f "$file"' EXIT; cat > "$file"
 CLOUDHSM_CONFIG_FILENAME="$file" timeout 20 "$cli" cluster hsm-info 2>&1; exit 0"""
-_FILE = 'IFS= read -r cluster; file="$HOME/.hsmctl-drill-$cluster.cfg"'
-_WRITE = f'{_FILE}; umask 077; cat > "$file" && echo "$file"'
-_REMOVE = f'{_FILE}; rm -f -- "$file"'
+_SET_FILE_PATH = 'IFS= read -r cluster; file="$HOME/.hsmctl-drill-$cluster.cfg"'
+_WRITE_SCRIPT = f'{_SET_FILE_PATH}; umask 077; cat > "$file" && echo "$file"'
+_REMOVE_SCRIPT = f'{_SET_FILE_PATH}; rm -f -- "$file"'
 
 
 class HostDrillFiles(Service):
-    """A second configuration file of cloudhsm-cli on a client host."""
+    """Writes and removes the configuration file for a temporary cluster on a client host."""
 
     def takes_own_file(self, host: str) -> bool:
-        """Offer a configuration that names a missing file: a cloudhsm-cli that read it names that file in its error."""
-        missing = dict.fromkeys(("client_cert_hsm_tls_path", "client_key_hsm_tls_path"), _MISSING)
-        with self._connected(host) as client:
-            return _MISSING in _run(client, _TRY, f"{client.entry.cli or CLI}\n{_changed(client, 0, missing)}")
+        """Return whether the host's cloudhsm-cli reads the file that CLOUDHSM_CONFIG_FILENAME names.
+
+        It is given a configuration that refers to a nonexistent certificate. If it reads that, its error names the
+        path.
+        """
+        bad_settings = dict.fromkeys(("client_cert_hsm_tls_path", "client_key_hsm_tls_path"), _NONEXISTENT_PATH)
+        with self._connect(host) as client:
+            return _NONEXISTENT_PATH in _run_script(
+                client, _PROBE_SCRIPT, f"{client.entry.cli or CLI}\n{_derive_configuration(client, 0, bad_settings)}"
+            )
 
     def write(self, host: str, cluster: Cluster, like: int) -> str:
-        """Write a file for this cluster, with the certificates of the configured cluster at this index; its path."""
-        members = {
+        """Write the configuration file for the temporary cluster, and return its path.
+
+        Args:
+            template_index: The position, in the host's regular configuration, of the cluster whose certificates are
+                used.
+        """
+        settings = {
             "cluster_id": cluster.cluster_id,
             "servers": [{"hostname": hsm.address, "port": min(PORTS), "enable": True} for hsm in cluster.active_hsms],
             "options": {"disable_key_availability_check": True},
         }
-        with self._connected(host) as client:
-            return _run(client, _WRITE, f"{cluster.cluster_id}\n{_changed(client, like, members)}").splitlines()[-1]
+        with self._connect(host) as client:
+            return _run_script(
+                client, _WRITE_SCRIPT, f"{cluster.cluster_id}\n{_derive_configuration(client, like, settings)}"
+            ).splitlines()[-1]
 
     def remove(self, host: str, cluster_id: str) -> None:
         """Remove the file of this cluster, if there is one."""
-        with self._connected(host) as client:
-            _run(client, _REMOVE, f"{cluster_id}\n")
+        with self._connect(host) as client:
+            _run_script(client, _REMOVE_SCRIPT, f"{cluster_id}\n")
 
-    def _connected(self, host: str) -> AbstractContextManager[ConnectedClient]:
+    def _connect(self, host: str) -> AbstractContextManager[ConnectedClient]:
         return ContextClients(self.connection.hosts, self.context.clients, self.clock).connected(host)
 
 
-def _changed(client: ConnectedClient, index: int, members: Mapping[str, object]) -> str:
-    """The host's configuration with only the cluster at this index, and these members replaced."""
+def _derive_configuration(client: ConnectedClient, index: int, settings: Mapping[str, object]) -> str:
+    """Return the host's configuration as JSON, with only the cluster at this index and these settings replaced."""
     path = f"{client.entry.config_folder or CLI_FOLDER}/cloudhsm-cli.cfg"
     text = client.files.read(path)
     parse_configuration(f"{client.entry.name}: {path}", text)
     document = json.loads(text)
-    chosen = [{**each, "cluster": {**each["cluster"], **members}} for each in document["clusters"][index : index + 1]]
-    return json.dumps({**document, "clusters": chosen})
+    clusters = [
+        {**entry, "cluster": {**entry["cluster"], **settings}} for entry in document["clusters"][index : index + 1]
+    ]
+    return json.dumps({**document, "clusters": clusters})
 
 
-def _run(client: ConnectedClient, script: str, given: str) -> str:
-    done = client.files.run(("sh", "-c", script), given.encode())
-    if done.status:
-        why = " ".join(done.stderr.decode(errors="replace").split())
+def _run_script(client: ConnectedClient, script: str, stdin_text: str) -> str:
+    result = client.files.run(("sh", "-c", script), stdin_text.encode())
+    if result.status:
+        why = " ".join(result.stderr.decode(errors="replace").split())
         raise Unreachable(client.entry.name, why, "check that the login can write to its home folder and to /tmp")
-    return done.stdout.decode(errors="replace")
+    return result.stdout.decode(errors="replace")

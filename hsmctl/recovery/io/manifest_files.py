@@ -1,4 +1,9 @@
-"""Manifests as files: JSON, with the signature in FILE.sig and the public key in FILE.pem, as for posture reports."""
+"""Signs, writes, reads and verifies manifest files.
+
+A manifest lists the keys and users of a healthy cluster: `recovery manifest` writes it, and `backup drill` compares a
+restored backup with it. It is a JSON file, with the signature in FILE.sig and the public key in FILE.pem, like a
+posture report.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,7 @@ _HINT = "give a file that recovery manifest wrote, with its .sig and .pem beside
 
 @dataclass(frozen=True, slots=True)
 class SignedManifest:
-    """The bytes of a manifest with their signature."""
+    """The bytes of a manifest file, with their signature and the signer's public key as PEM."""
 
     data: bytes
     signature: bytes
@@ -40,61 +45,63 @@ class SignedManifest:
 
     @classmethod
     def read(cls, file: Path, signer: Path | None) -> SignedManifest:
-        """Read a manifest and verify it with this public key, or with the one beside it.
+        """Read a manifest, and verify it with the public key in the file `signer`, or else in FILE.pem.
 
-        Raises:
-            UsageError: a file cannot be read.
-            Conflict: the signature does not fit.
+        Raises UsageError if a file cannot be read, and Conflict if the signature does not match.
         """
-        key = signer or Path(f"{file}.pem")
-        found = cls(_read(file), _read(Path(f"{file}.sig")), decoded(_read(key), str(key)))
+        key_file = signer or Path(f"{file}.pem")
+        signed_manifest = cls(
+            _read_file(file), _read_file(Path(f"{file}.sig")), decoded(_read_file(key_file), str(key_file))
+        )
         try:
-            signed = signed_by(found.public_key, found.signature, found.data)
+            is_valid = signed_by(signed_manifest.public_key, signed_manifest.signature, signed_manifest.data)
         except UsageError as error:
-            raise UsageError(str(key), error.why, _HINT) from error
-        if not found.signature:
+            raise UsageError(str(key_file), error.why, _HINT) from error
+        if not signed_manifest.signature:
             raise Conflict(f"{file}.sig", "the file is empty", "use an unchanged copy")
-        if not signed:
+        if not is_valid:
             raise Conflict(
                 str(file),
-                f"it was modified, or signed with a different key{_damage(found.data)}",
+                f"it was modified, or signed with a different key{_describe_damage(signed_manifest.data)}",
                 "use an unchanged copy",
             )
-        return found
+        return signed_manifest
 
     @property
     def digest(self) -> str:
-        """Return the SHA-256 of the file."""
+        """The SHA-256 of the manifest file."""
         return sha256(self.data).hexdigest()
 
     @property
     def signer(self) -> str:
-        """Return the SHA-256 of the public key."""
+        """The SHA-256 of the signer's public key."""
         return key_fingerprint(self.public_key)
 
     def write(self, file: Path) -> None:
-        """Write the three files for the user, the manifest last.
+        """Write the three files to a path that the operator chose, the manifest last.
 
-        Raises:
-            UsageError: they cannot be written, or would replace other files than those of a manifest.
+        Raises UsageError if they cannot be written, or would replace files that do not belong to a manifest.
         """
         check_outputs((file, MANIFEST_FILE))
-        for end, data in self._parts().items():
-            write_output(Path(f"{file}{end}"), MANIFEST_FILE.beside.get(end, MANIFEST_FILE), data)
+        for suffix, data in self._contents_by_suffix().items():
+            write_output(Path(f"{file}{suffix}"), MANIFEST_FILE.beside.get(suffix, MANIFEST_FILE), data)
 
     def keep(self, file: Path) -> None:
-        """Write the three files in the state folder, the manifest last."""
+        """Write the three files to a path in hsmctl's state folder, the manifest last."""
         with explained(file, "written"):
-            for end, data in self._parts().items():
-                write_private(Path(f"{file}{end}"), data)
+            for suffix, data in self._contents_by_suffix().items():
+                write_private(Path(f"{file}{suffix}"), data)
 
-    def _parts(self) -> dict[str, bytes]:
+    def _contents_by_suffix(self) -> dict[str, bytes]:
         return {".sig": self.signature, ".pem": self.public_key.encode(), "": self.data}
 
 
 def read_manifest(file: Path, digest: str) -> Manifest:
-    """Return the manifest in a file whose signature was verified when it had this SHA-256."""
-    data = _read(file)
+    """Parse a manifest file whose signature was verified earlier, when its SHA-256 was `digest`.
+
+    Raises Conflict if it has changed since, and UsageError if it is not a manifest of a known format.
+    """
+    data = _read_file(file)
     if sha256(data).hexdigest() != digest:
         raise Conflict(str(file), "it was changed after its signature was verified", "use an unchanged copy")
     try:
@@ -106,7 +113,8 @@ def read_manifest(file: Path, digest: str) -> Manifest:
         raise UsageError(str(file), f"it is not a manifest: {reading_fault(error)}", _HINT) from error
 
 
-def _damage(data: bytes) -> str:
+def _describe_damage(data: bytes) -> str:
+    """Return a remark for the error message if the data cannot be parsed as JSON; otherwise an empty string."""
     try:
         json_document(data)
     except TooManyValues as error:
@@ -117,7 +125,7 @@ def _damage(data: bytes) -> str:
 
 
 def _manifest(fields: Mapping[str, Any]) -> Manifest:
-    """Parse a manifest. One that 0.2.0 or an earlier version has signed has the keys of `as_user` alone."""
+    """Parse a manifest. One from hsmctl 0.2.0 or earlier has no `listed_by`, and only the keys of `as_user`."""
     return Manifest(
         cluster_id=str(fields["cluster_id"]),
         taken_at=datetime.fromisoformat(fields["taken_at"]).astimezone(UTC),
@@ -125,12 +133,12 @@ def _manifest(fields: Mapping[str, Any]) -> Manifest:
         listed_by=tuple(str(user).lower() for user in fields.get("listed_by", [fields["as_user"]])),
         has_all_keys=bool(fields.get("has_all_keys", not fields["hidden_keys"])),
         hidden_keys=int(fields["hidden_keys"]),
-        users=tuple(ManifestEntry(**each) for each in fields["users"]),
-        keys=tuple(ManifestEntry(**each) for each in fields["keys"]),
+        users=tuple(ManifestEntry(**entry) for entry in fields["users"]),
+        keys=tuple(ManifestEntry(**entry) for entry in fields["keys"]),
     )
 
 
-def _read(file: Path) -> bytes:
+def _read_file(file: Path) -> bytes:
     try:
         with file.open("rb") as stream:
             return read_limited(stream, str(file), LARGEST_DOCUMENT)

@@ -1,1 +1,1 @@
-"""Decisions and values of recovery."""
+"""Data classes and checks for restore tests, failover and capacity, without any I/O."""

@@ -1,4 +1,8 @@
-"""The used part of each limit, and when it is reached if growth goes on."""
+"""Rates how much of a CloudHSM limit is used, and forecasts when it will be reached.
+
+`recovery/capacity.py` reads the current use and its daily history, and passes them to `add_measurement`. `cluster
+capacity` prints each resulting `LimitUse` as a row.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +20,13 @@ from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFindin
 from hsmctl.token.rules.hsm_limits import FULL, NEARLY
 
 LEAST_DAYS = 7
-"""Days with a value that a forecast needs."""
+"""The fewest days of history that a forecast needs."""
 _URGENT_DAYS = 30
 _SOON_DAYS = 90
 _FAR_DAYS = 730
 
 Days = Mapping[int, float]
-"""The highest value of each day, by the day's number."""
+"""The highest value of each day, by the day's ordinal number."""
 
 
 class RegionQuotas(NamedTuple):
@@ -34,7 +38,7 @@ class RegionQuotas(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitUse:
-    """How much of one limit is used."""
+    """How much of one limit is used. `used` and `percent` are None if it could not be measured."""
 
     name: str
     limit: int
@@ -42,9 +46,11 @@ class LimitUse:
     percent: int | None = None
     level: FindingLevel = UNKNOWN
     history_days: int | None = None
-    """Days with a value; None for a limit that has no history."""
+    """The number of days that have a value; None for a limit that has no history."""
     per_day: float | None = None
+    """The growth per day; None if the history is too short."""
     days_left: int | None = None
+    """The days until the limit is reached; None if no growth is known."""
     note: str = ""
     fix: str = ""
 
@@ -62,31 +68,34 @@ class LimitUse:
 
     @property
     def finding(self) -> RecoveryFinding:
-        """The same as one statement."""
+        """The use, forecast and note as one finding."""
         used = "" if self.used is None else f"{self.used:,} of {self.limit:,} ({self.percent} %)"
         says = "; ".join(filter(None, (used, self.forecast, self.note)))
         return RecoveryFinding(self.name, self.level, says, self.fix)
 
 
 def by_day(samples: Iterable[Sample]) -> Days:
-    """The highest value of each day."""
-    return {each.at.toordinal(): each.value for each in sorted(samples, key=lambda each: each.value)}
+    """Reduce samples to the highest value of each day."""
+    return {sample.at.toordinal(): sample.value for sample in sorted(samples, key=lambda sample: sample.value)}
 
 
-def measured(base: LimitUse, used: int, days: Days | None = None) -> LimitUse:
-    """The limit with its use, and with a forecast if it has a history."""
-    percent = 100 * used // base.limit if base.limit else 100
-    per_day = _growth(days or {})
-    left = int(max(0, base.limit - used) / per_day) if per_day and per_day > 0 else None
-    level = _level(percent, _FAR_DAYS if left is None else left)
-    use = replace(base, used=used, percent=percent, level=level, fix="" if level is OK else base.fix)
+def measured(limit: LimitUse, used: int, days: Days | None = None) -> LimitUse:
+    """Return the limit with its use and level, and with a forecast if a daily history is given."""
+    percent = 100 * used // limit.limit if limit.limit else 100
+    per_day = _growth_per_day(days or {})
+    days_left = int(max(0, limit.limit - used) / per_day) if per_day and per_day > 0 else None
+    level = _level(percent, _FAR_DAYS if days_left is None else days_left)
+    use = replace(limit, used=used, percent=percent, level=level, fix="" if level is OK else limit.fix)
     if days is None:
         return use
-    return replace(use, history_days=len(days), per_day=per_day, days_left=left)
+    return replace(use, history_days=len(days), per_day=per_day, days_left=days_left)
 
 
-def _growth(days: Days) -> float | None:
-    """The median of the slopes between all days (Theil and Sen), which single odd days do not move."""
+def _growth_per_day(days: Days) -> float | None:
+    """Return the growth per day, or None if the history is too short.
+
+    It is the median of the slopes between all pairs of days (Theil-Sen), which single outliers do not affect.
+    """
     if len(days) < LEAST_DAYS:
         return None
     return round(median((days[later] - days[day]) / (later - day) for day, later in combinations(sorted(days), 2)), 2)

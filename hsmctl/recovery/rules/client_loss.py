@@ -1,7 +1,8 @@
-"""Whether a client can still use a cluster after some of its HSMs are lost (user guide, manage-key-sync).
+"""Decides whether a client could still use a cluster after some of its HSMs are lost.
 
-A new process needs one configured address that answers, and learns the other HSMs from it. With the key availability
-check it needs two HSMs.
+`cluster what-if` calls `judge_client` for each client, with its configuration and network paths, and prints the
+finding. A new process needs one configured address that responds, and learns the other HSMs from it. With the key
+availability check it needs two HSMs (CloudHSM user guide, page manage-key-sync).
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, RecoveryFindin
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientPlace:
-    """Where a client is in the network."""
+    """A client's Availability Zone, and the HSMs that the network may keep it from reaching."""
 
     zone: str = ""
-    """Empty if it is in none of the zones of the cluster's HSMs."""
+    """The client's zone; empty if it is in none of the zones of the cluster's HSMs."""
     blocked: frozenset[str] = frozenset()
     """The HSMs that it cannot reach."""
     unknown: frozenset[str] = frozenset()
@@ -32,45 +33,61 @@ class ClientPlace:
 
 @dataclass(frozen=True, slots=True)
 class ClientFacts:
-    """One client of the context."""
+    """What was read about one client of the context, or the errors of reading it."""
 
     name: str
     state: Outcome[ClientState] | None
-    """None if the context has no SSH host for it."""
+    """The configuration of its CloudHSM client; None if the context has no SSH host for it."""
     place: Outcome[ClientPlace] | None
-    """None if the context has no source for it."""
+    """Its position in the network; None if the context has no `source`, such as an instance id, for it."""
 
 
 def entries_for(state: ClientState, cluster: Cluster) -> dict[str, ConfiguredCluster]:
-    """How each component that uses the cluster is configured for it."""
-    found = {each.name: each.configuration.of(cluster.cluster_id) for each in state.components if each.configuration}
-    return {name: each for name, each in found.items() if each and (each.cluster_id or knows(each, cluster.hsms))}
+    """Return the cluster's entry in the configuration of each Client SDK component that uses it, by component."""
+    entries = {
+        component.name: component.configuration.of(cluster.cluster_id)
+        for component in state.components
+        if component.configuration
+    }
+    return {
+        name: entry for name, entry in entries.items() if entry and (entry.cluster_id or knows(entry, cluster.hsms))
+    }
 
 
 def knows(entry: ConfiguredCluster, hsms: Iterable[Hsm]) -> bool:
-    """Whether the configuration has the address of one of these HSMs."""
+    """Return whether the configuration has the address of one of these HSMs."""
     return any(address in entry.addresses for hsm in hsms for address in (hsm.address, hsm.address6))
 
 
-def client_after(client: ClientFacts, cluster: Cluster, zone: str, left: Sequence[Hsm]) -> Iterator[RecoveryFinding]:
-    """What the loss means for a client; nothing if it is configured for other clusters. `zone` is the lost one."""
+def client_after(
+    client: ClientFacts, cluster: Cluster, zone: str, remaining_hsms: Sequence[Hsm]
+) -> Iterator[RecoveryFinding]:
+    """Yield a finding on what the loss means for a client; none if it is configured only for other clusters.
+
+    Args:
+        lost_zone: The zone that is lost; empty if a single HSM is.
+    """
     topic = f"client {client.name}"
     place = client.place.value if isinstance(client.place, Ok) else ClientPlace()
     entries = entries_for(client.state.value, cluster) if isinstance(client.state, Ok) else {}
-    gap = _gap(topic, client)
-    if isinstance(client.state, Ok) and not entries and not any(each.problem for each in client.state.value.components):
+    unread_finding = _unread_finding(topic, client)
+    if (
+        isinstance(client.state, Ok)
+        and not entries
+        and not any(component.problem for component in client.state.value.components)
+    ):
         return
-    reached = [hsm for hsm in left if hsm.hsm_id not in place.blocked]
-    sure = [hsm for hsm in reached if hsm.hsm_id not in place.unknown]
+    not_blocked = [hsm for hsm in remaining_hsms if hsm.hsm_id not in place.blocked]
+    reachable = [hsm for hsm in not_blocked if hsm.hsm_id not in place.unknown]
     if zone and place.zone == zone:
         yield RecoveryFinding(
             topic, WARN, f"runs in {zone} and fails with it", "also run the application in a second AZ"
         )
-    elif stopped := _stopped(client.name, entries, reached):
-        yield RecoveryFinding(topic, BAD, *stopped)
-    elif gap:
-        yield gap
-    elif _stopped(client.name, entries, sure):
+    elif stop_reason := _stop_reason(client.name, entries, not_blocked):
+        yield RecoveryFinding(topic, BAD, *stop_reason)
+    elif unread_finding:
+        yield unread_finding
+    elif _stop_reason(client.name, entries, reachable):
         yield RecoveryFinding(
             topic,
             UNKNOWN,
@@ -78,28 +95,30 @@ def client_after(client: ClientFacts, cluster: Cluster, zone: str, left: Sequenc
             Command("net explain", cluster=SAME_CLUSTER),
         )
     else:
-        says = f"configured to continue with {counted(len(sure), 'HSM')}"
+        message = f"configured to continue with {counted(len(reachable), 'HSM')}"
         if not client.place:
-            says += "; to check its AZ and network too: " + set_client(client.name, source=INSTANCE)
-        yield RecoveryFinding(topic, OK, says)
+            message += "; to check its AZ and network too: " + set_client(client.name, source=INSTANCE)
+        yield RecoveryFinding(topic, OK, message)
 
 
-def _stopped(name: str, entries: dict[str, ConfiguredCluster], reached: Sequence[Hsm]) -> tuple[str, str] | None:
-    """Why the client stops working, and the fix."""
-    if not reached:
+def _stop_reason(
+    client_name: str, entries: dict[str, ConfiguredCluster], reachable: Sequence[Hsm]
+) -> tuple[str, str] | None:
+    """Return why the client stops working with only these HSMs, and the fix; None if it keeps working."""
+    if not reachable:
         return "the network blocks it from all remaining HSMs", Command("net explain", cluster=SAME_CLUSTER)
-    if blind := [component for component, entry in entries.items() if not knows(entry, reached)]:
-        says = f"new processes cannot connect: no address of a remaining HSM in {', '.join(blind)}"
-        return says, Command("client configure", name, cluster=SAME_CLUSTER)
-    if len(reached) < 2 and any(entry.availability_check for entry in entries.values()):
+    if stranded := [component for component, entry in entries.items() if not knows(entry, reachable)]:
+        says = f"new processes cannot connect: no address of a remaining HSM in {', '.join(stranded)}"
+        return says, Command("client configure", client_name, cluster=SAME_CLUSTER)
+    if len(reachable) < 2 and any(entry.availability_check for entry in entries.values()):
         return "new processes cannot use keys: the key availability check needs two HSMs", Command(
             "hsm add", cluster=SAME_CLUSTER
         )
     return None
 
 
-def _gap(topic: str, client: ClientFacts) -> RecoveryFinding | None:
-    """What could not be read of the client."""
+def _unread_finding(topic: str, client: ClientFacts) -> RecoveryFinding | None:
+    """Return a finding about what could not be read of the client; None if everything was read."""
     if client.state is None:
         return RecoveryFinding(
             topic,
@@ -109,7 +128,7 @@ def _gap(topic: str, client: ClientFacts) -> RecoveryFinding | None:
         )
     if isinstance(client.state, Failed):
         return unread(topic, client.state)
-    for component in (each for each in client.state.value.components if each.problem):
+    for component in (candidate for candidate in client.state.value.components if candidate.problem):
         return RecoveryFinding(
             topic, UNKNOWN, f"{component.path}: {component.problem}", Command("client check", cluster=SAME_CLUSTER)
         )

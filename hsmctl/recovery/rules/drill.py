@@ -1,4 +1,10 @@
-"""The result of a drill, and how it follows from a manifest and a restored cluster."""
+"""Decides the verdict of a restore test (drill), and reads past results from the journal.
+
+A drill restores a backup into a temporary cluster, and compares that with a manifest, a signed list of the source
+cluster's keys and users. `drills.py` passes both to `judge_drill`. Manifest and backup are from different times, so
+`Interim` blames each difference on the backup, on a change in between, or on an unknown cause. Hidden keys are those
+that no user of the manifest could list; they are only counted.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +30,7 @@ _MOST_DIFFERENCES = 1_000
 
 
 class DrillVerdict(Scale):
-    """Whether keys and users came back."""
+    """Whether the backup restored the keys and users, with each verdict's symbol, monitoring level and exit code."""
 
     PASSED = "passed", Mark.REPORTED
     FAILED = "failed", Mark.BAD, Level.CRITICAL, ExitCode.NO
@@ -33,7 +39,7 @@ class DrillVerdict(Scale):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillResult:
-    """What one drill found."""
+    """The result of one drill, as the journal stores it and the commands print it."""
 
     drill_id: str
     cluster_id: str
@@ -42,22 +48,24 @@ class DrillResult:
     region: str
     temporary_cluster: str
     manifest: str
+    """The path of the manifest file."""
     manifest_sha256: str
     at: datetime
     verdict: DrillVerdict = DrillVerdict.UNKNOWN
     says: str = ""
+    """The result as a sentence for the operator."""
     fix: str = ""
     differences: tuple[BackupDifference, ...] = ()
-    """The first 1,000; `says` counts all."""
+    """The first 1,000 differences; `says` counts all of them."""
     notes: tuple[str, ...] = ()
-    """What limits the result."""
+    """Remarks on what the test did not cover, and on differences that are not held against the backup."""
 
     def __str__(self) -> str:
         return f"restore test of {self.backup_id} {self.verdict}: {self.says}"
 
 
 class DrillNotPassed(OperationFailed):
-    """Ends a drill that has removed what it created, so that every front end reports the bad result."""
+    """Raised after a drill has cleaned up, so that every front end reports a failed or unknown result."""
 
     def __init__(self, result: DrillResult) -> None:
         super().__init__(str(result), hint=result.fix)
@@ -79,61 +87,79 @@ class RestoredContents:
 def judge_drill(
     base: DrillResult, manifest: Manifest, restored: RestoredContents, evidence: InterimEvidence
 ) -> DrillResult:
-    """Give a drill its verdict. It fails only for what the cluster is known to have had at the backup's time."""
+    """Return the drill's result. It fails only for what the cluster is known to have had at the backup's time.
+
+    Args:
+        base: The result so far, with the drill's ids and times but no verdict.
+        evidence: The source cluster's logs and current contents; empty if they have not been read.
+    """
     wanted_keys = manifest.keys_seen_by({*manifest.listed_by} - restored.unread.keys())
-    entries = (*restored.users, *restored.keys)
-    all_differences, more = differences((*manifest.users, *wanted_keys), entries)
-    interim = Interim(manifest, base.backup_at, entries, evidence)
+    restored_entries = (*restored.users, *restored.keys)
+    all_differences, extra_count = differences((*manifest.users, *wanted_keys), restored_entries)
+    interim = Interim(manifest, base.backup_at, restored_entries, evidence)
     by_blame: dict[Blame, list[BackupDifference]] = {blame: [] for blame in Blame}
     for difference in all_differences:
         by_blame[interim.blame(difference)].append(difference)
-    if restored.count is not None and (hidden := max(0, restored.count - len(restored.keys))) < manifest.hidden_keys:
-        says = f"{hidden:,} in the backup, {manifest.hidden_keys:,} in the manifest (from key counts)"
+    if (
+        restored.count is not None
+        and (restored_hidden := max(0, restored.count - len(restored.keys))) < manifest.hidden_keys
+    ):
+        says = f"{restored_hidden:,} in the backup, {manifest.hidden_keys:,} in the manifest (from key counts)"
         difference = BackupDifference(mismatch=Mismatch.MISSING, kind="keys", name="of other users", says=says)
-        by_blame[interim.blame_count(manifest.hidden_keys - hidden)].append(difference)
+        by_blame[interim.blame_count(manifest.hidden_keys - restored_hidden)].append(difference)
     absent = [change for change in by_blame[Blame.CHANGE] if change.mismatch is not Mismatch.ATTRIBUTES]
     absent_users = {change.name for change in absent if change.kind == USER}
     restored = replace(
         restored, unread={user: why for user, why in restored.unread.items() if user not in absent_users}
     )
     base = replace(
-        base, notes=(*_interim_notes(by_blame, manifest.taken_at, base.backup_at), *_limits(manifest, restored, more))
+        base,
+        notes=(
+            *_interim_notes(by_blame, manifest.taken_at, base.backup_at),
+            *_coverage_notes(manifest, restored, extra_count),
+        ),
     )
     if faults := by_blame[Blame.BACKUP]:
         if manifest.taken_at > base.backup_at:  # an older backup is even further from the manifest
-            base = replace(base, fix=_after_next_backup(base))
-        return replace(_with_differences(base, faults), verdict=DrillVerdict.FAILED)
+            base = replace(base, fix=_retry_after_next_backup_fix(base))
+        return replace(_add_differences(base, faults), verdict=DrillVerdict.FAILED)
     if unclear := by_blame[Blame.UNKNOWN]:
-        result = _with_differences(base, unclear)
+        result = _add_differences(base, unclear)
         why = interim.log_doubt or "the audit logs do not show it"
         says = f"{result.says}; cannot tell whether the cluster was like that when the backup was taken: {why}"
         sign = Command("recovery manifest", cluster=base.cluster_id, options={"--sign": Blank("KEY")})
-        return replace(result, says=says, fix=sign + "; " + _after_next_backup(base))
+        return replace(result, says=says, fix=sign + "; " + _retry_after_next_backup_fix(base))
     key_count = len(wanted_keys) - sum(bool(change.reference) for change in absent)
-    return _without_differences(base, manifest, restored, len(manifest.users) - len(absent_users), key_count)
+    return _judge_without_differences(base, manifest, restored, len(manifest.users) - len(absent_users), key_count)
 
 
-def _with_differences(base: DrillResult, named: Sequence[BackupDifference]) -> DrillResult:
-    says = str(named[0])
-    if len(named) > 1:
-        says += f", and {counted(len(named) - 1, 'more difference')}"
-    return replace(base, says=says, differences=tuple(named[:_MOST_DIFFERENCES]))
+def _add_differences(base: DrillResult, reported: Sequence[BackupDifference]) -> DrillResult:
+    says = str(reported[0])
+    if len(reported) > 1:
+        says += f", and {counted(len(reported) - 1, 'more difference')}"
+    return replace(base, says=says, differences=tuple(reported[:_MOST_DIFFERENCES]))
 
 
-def _without_differences(
+def _judge_without_differences(
     base: DrillResult, manifest: Manifest, restored: RestoredContents, user_count: int, key_count: int
 ) -> DrillResult:
-    """Return the result if this many users and keys of the manifest came back, and nothing is known to be lost."""
+    """Return the result when this many of the manifest's users and keys were restored, and nothing is lost.
+
+    The verdict stays unknown if some user's keys could not be read, or if no key could be compared.
+    """
     if restored.unread:
         users = user_names([*restored.unread])
         fix = f"use the password that {users} had at the time of the backup, and repeat the restore test"
         restored_keys = f" and {counted(key_count, 'key')}" if key_count else ""
         return replace(
-            base, says=f"the users{restored_keys} were restored, but {_unread_keys(restored)}", fix=fix, notes=()
+            base,
+            says=f"the users{restored_keys} were restored, but {_describe_unread_keys(restored)}",
+            fix=fix,
+            notes=(),
         )
     if manifest.keys and not key_count and (restored.keys or manifest.taken_at > base.backup_at):
         says = "the cluster had none of the manifest's keys when the backup was taken, so no key was compared"
-        return replace(base, says=says, fix=_after_next_backup(base))
+        return replace(base, says=says, fix=_retry_after_next_backup_fix(base))
     if manifest.hidden_keys and not key_count:
         return _judge_by_count(base, manifest, restored.count, user_count)
     keys = manifest.scope.keys
@@ -151,38 +177,45 @@ def _judge_by_count(base: DrillResult, manifest: Manifest, count: int | None, us
         fix = "make sure that cloudwatch:GetMetricData is allowed, and repeat the restore test"
         return replace(base, says=f"{users}, but no key was listed or counted", fix=fix)
     if count == 0:
-        return replace(base, says=f"{users}, but the cluster had no key at that time", fix=_after_next_backup(base))
+        return replace(
+            base, says=f"{users}, but the cluster had no key at that time", fix=_retry_after_next_backup_fix(base)
+        )
     total = len(manifest.keys) + manifest.hidden_keys
     says = f"{users}; keys were only counted: {count:,} in the backup, {total:,} in the manifest"
     return replace(base, verdict=DrillVerdict.PASSED, says=says, fix="")
 
 
-def _after_next_backup(result: DrillResult) -> str:
+def _retry_after_next_backup_fix(result: DrillResult) -> str:
     return "after the next backup: " + Command("backup drill", cluster=result.cluster_id)
 
 
-def _limits(manifest: Manifest, restored: RestoredContents, more: int) -> Iterator[str]:
+def _coverage_notes(manifest: Manifest, restored: RestoredContents, extra_count: int) -> Iterator[str]:
+    """Yield notes on what the comparison did not cover.
+
+    Args:
+        extra_count: The number of restored keys and users that the manifest does not have.
+    """
     if restored.unread:
-        yield _unread_keys(restored)
+        yield _describe_unread_keys(restored)
         return
     scope = manifest.scope
     if not scope.complete:
-        fate = "not compared: CloudWatch had no count" if restored.count is None else "compared by count only"
-        yield f"Covers {scope.keys}. {scope.others(fate)}"
-    if blind := sum(not key.fingerprint for key in manifest.keys):
-        yield f"{counted(blind, 'key')} without a check value: compared only by reference and attributes"
-    if more:
-        yield f"keys and users in the backup that the manifest does not have: {more:,}"
+        treatment = "not compared: CloudWatch had no count" if restored.count is None else "compared by count only"
+        yield f"Covers {scope.keys}. {scope.others(treatment)}"
+    if without_fingerprint := sum(not key.fingerprint for key in manifest.keys):
+        yield f"{counted(without_fingerprint, 'key')} without a check value: compared only by reference and attributes"
+    if extra_count:
+        yield f"keys and users in the backup that the manifest does not have: {extra_count:,}"
 
 
-def _unread_keys(restored: RestoredContents) -> str:
+def _describe_unread_keys(restored: RestoredContents) -> str:
     return "; ".join(f"the keys of {user} could not be read: {why}" for user, why in restored.unread.items())
 
 
 def _interim_notes(
     by_blame: Mapping[Blame, Sequence[BackupDifference]], manifest_at: datetime, backup_at: datetime
 ) -> Iterator[str]:
-    """Name the differences that are not held against the backup."""
+    """Yield notes that name the differences that are not held against the backup."""
     if not any(by_blame.values()):
         return
     if manifest_at > backup_at:
@@ -196,28 +229,35 @@ def _interim_notes(
 
 def drill_results(records: Iterable[Mapping[str, Any]]) -> dict[str, DrillResult]:
     """Return the results in the journal by the id of their drill; garbled records are left out."""
-    found = {}
+    results = {}
     for record in records:
         if record.get("kind") == RECORD:
             with suppress(KeyError, TypeError, ValueError):
-                found[record["result"]["drill_id"]] = _parse_result(restore_advice(record)["result"])
-    return found
+                results[record["result"]["drill_id"]] = _parse_result(restore_advice(record)["result"])
+    return results
 
 
 def _parse_result(fields: Mapping[str, Any]) -> DrillResult:
-    found = (BackupDifference(**each | {"mismatch": Mismatch(each["mismatch"])}) for each in fields["differences"])
-    typed: dict[str, Any] = {name: datetime.fromisoformat(fields[name]) for name in ("at", "backup_at")}
-    typed |= {"verdict": DrillVerdict(fields["verdict"]), "differences": tuple(found), "notes": tuple(fields["notes"])}
-    typed["fix"] = stored_commands(fields.get("fix", ""))
-    return DrillResult(**{**fields, **typed})
+    stored_differences = (
+        BackupDifference(**raw_difference | {"mismatch": Mismatch(raw_difference["mismatch"])})
+        for raw_difference in fields["differences"]
+    )
+    converted: dict[str, Any] = {name: datetime.fromisoformat(fields[name]) for name in ("at", "backup_at")}
+    converted |= {
+        "verdict": DrillVerdict(fields["verdict"]),
+        "differences": tuple(stored_differences),
+        "notes": tuple(fields["notes"]),
+    }
+    converted["fix"] = stored_commands(fields.get("fix", ""))
+    return DrillResult(**{**fields, **converted})
 
 
 def origin(backup: Backup) -> str:
-    """Return the cluster whose keys a backup or a copy of it holds."""
+    """Return the id of the cluster whose keys a backup, or a copy of a backup, holds."""
     return backup.cluster_id or backup.source_cluster
 
 
 def ready_backups(backups: Iterable[Backup], cluster_id: str) -> list[Backup]:
     """Return the READY backups of a cluster, and copies of them, newest first."""
-    ready = (each for each in backups if each.state is BackupState.READY and origin(each) == cluster_id)
-    return sorted(ready, key=lambda each: str(each.created), reverse=True)
+    ready = (backup for backup in backups if backup.state is BackupState.READY and origin(backup) == cluster_id)
+    return sorted(ready, key=lambda backup: str(backup.created), reverse=True)

@@ -1,4 +1,9 @@
-"""The steps of a drill, and their inputs."""
+"""Defines the steps of a restore test (drill) and their stored inputs.
+
+A drill restores a backup into a temporary cluster, compares that with a manifest (a signed list of keys and users), and
+deletes it again. `drills.py` appends `drill_steps` to the plan that creates the cluster. The inputs are stored as
+strings in the journal, so that another process can resume the drill.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,7 @@ from hsmctl.cluster.rules.hsm_steps import add_steps
 
 
 class DrillAction(StrEnum):
-    """The steps that change the temporary cluster of a drill; the journal stores these words."""
+    """The actions that only drills have. The journal stores the values, so they must not change."""
 
     ADMIT_CLIENT = "admit-client"
     COMPARE_MANIFEST = "compare-manifest"
@@ -27,47 +32,50 @@ class DrillAction(StrEnum):
 
 @dataclass(frozen=True, kw_only=True)
 class DrillInputs(Inputs):
-    """Of every step."""
+    """The stored inputs that every step of a drill has."""
 
     drill: str
     """The drill's id."""
     source: str
-    """The cluster whose backup is tried."""
+    """The id of the cluster whose backup is tested."""
     backup: str
     region: str
     temporary_cluster: str | None = None
-    """Only a plan that deletes what a drill left knows it."""
+    """The temporary cluster's id in a plan of `recovery clean`; None in a drill, which creates the cluster."""
 
     def added_to(self, steps: Iterable[Step]) -> tuple[Step, ...]:
-        """The steps, each with these inputs too."""
+        """Return the steps with these inputs added to each."""
         return tuple(replace(step, inputs={**step.inputs, **self.stored()}) for step in steps)
 
 
 @dataclass(frozen=True, kw_only=True)
 class AdmissionInputs(Inputs):
-    """Of the step that opens the security group."""
+    """The stored input of the step that opens the temporary cluster's security group to the client host."""
 
     peers: tuple[str, ...]
+    """The CIDR blocks or security groups to allow."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class DrillHostInputs(Inputs):
-    """Of the steps on the client host."""
+    """The stored inputs of the steps that run on the client host."""
 
     host: str
     own_file: str
-    """`yes` or empty."""
+    """`yes` if the temporary cluster gets a separate configuration file there; otherwise empty."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class ComparisonInputs(Inputs):
-    """Of the step that compares."""
+    """The stored inputs of the step that compares the temporary cluster with the manifest."""
 
     manifest: str
+    """The path of the manifest file."""
     sha256: str
+    """The SHA-256 that the file had when its signature was verified."""
     backup_at: str
     older: str
-    """The backup before this one, if there is one."""
+    """The id of the previous backup, to suggest if this one fails; empty if there is none."""
 
 
 REMOVAL = (
@@ -91,6 +99,7 @@ REMOVAL = (
         permissions=("cloudhsm:DeleteBackup", "cloudhsm:DescribeBackups"),
     ),
 )
+"""The steps that delete the temporary cluster, in a drill and in `recovery clean`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,19 +108,22 @@ class DrillClient:
 
     name: str
     peers: tuple[str, ...]
-    """Its addresses as prefixes, or a security group that it is in."""
+    """The host's addresses as CIDR blocks, or a security group that it is in."""
     own_file: bool
     """Whether its cloudhsm-cli takes a second configuration file."""
 
     @property
     def hsms(self) -> int:
-        """The HSMs that it needs: only in a file of its own can the check for two HSMs be switched off."""
+        """The number of HSMs that the temporary cluster needs.
+
+        The key availability check requires two, and can be switched off only in a separate configuration file.
+        """
         return 1 if self.own_file else 2
 
 
-def drill_steps(client: DrillClient, zone: str, compared: ComparisonInputs) -> tuple[Step, ...]:
-    """The steps after the cluster is created."""
-    host = DrillHostInputs(host=client.name, own_file="yes" if client.own_file else "").stored()
+def drill_steps(client: DrillClient, zone: str, comparison: ComparisonInputs) -> tuple[Step, ...]:
+    """Return the steps after the cluster's creation: admit the client, add HSMs, compare, clean up and report."""
+    host_inputs = DrillHostInputs(host=client.name, own_file="yes" if client.own_file else "").stored()
     admit = Step(
         action=DrillAction.ADMIT_CLIENT,
         says=f"allow {client.name} ({', '.join(client.peers)}) in the temporary cluster's security group",
@@ -121,12 +133,12 @@ def drill_steps(client: DrillClient, zone: str, compared: ComparisonInputs) -> t
     compare = Step(
         action=DrillAction.COMPARE_MANIFEST,
         says=f"read users and keys through {client.name}, compare them with the manifest, record the result",
-        inputs={**host, **compared.stored()},
+        inputs={**host_inputs, **comparison.stored()},
         permissions=("cloudwatch:GetMetricData",),
     )
-    hsms = add_steps(Cluster(cluster_id="", state=ClusterState.ACTIVE, region=""), [zone] * client.hsms)
-    forget = Step(
-        action=DrillAction.UNCONFIGURE_CLIENT, says=f"remove its configuration from {client.name}", inputs=host
+    add_hsms = add_steps(Cluster(cluster_id="", state=ClusterState.ACTIVE, region=""), [zone] * client.hsms)
+    unconfigure = Step(
+        action=DrillAction.UNCONFIGURE_CLIENT, says=f"remove its configuration from {client.name}", inputs=host_inputs
     )
     report = Step(action=DrillAction.REPORT_DRILL, says="report the result", effect=Effect.WAIT)
-    return admit, *hsms, compare, *REMOVAL, forget, report
+    return admit, *add_hsms, compare, *REMOVAL, unconfigure, report

@@ -1,4 +1,8 @@
-"""One statement of a recovery report, a what-if or a capacity check, and the exit code of many."""
+"""Defines the finding, the result of one check of `recovery report`, `cluster what-if` or `cluster capacity`.
+
+The other modules in this folder create findings. The commands print them, and take their exit code from the worst
+level.
+"""
 
 from __future__ import annotations
 
@@ -13,21 +17,19 @@ MORE_QUOTA = "request a higher quota: AWS console, Service Quotas, AWS CloudHSM"
 
 BAD, UNKNOWN, WARN, OK = FindingLevel
 _TITLES = {"proof": "restore test", "failed drill": "failed test", "last drill": "last test"}
+"""The titles of the topics whose name in JSON differs from the one that people are shown."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecoveryFinding:
-    """One checked item of a recovery report, a what-if or a capacity check.
-
-    It is also a row of their JSON, which calls the item `topic` and lists the HSMs or keys concerned.
-    """
+    """The result of one check: its `topic`, its level, the message in `says`, and the next step in `fix`."""
 
     topic: str
     level: FindingLevel
     says: str
     fix: str = ""
     names: tuple[str, ...] = ()
-    """All HSMs or keys that it is about."""
+    """All HSMs, keys or other things that the finding is about; the message may name only some."""
 
     @property
     def title(self) -> str:
@@ -36,10 +38,10 @@ class RecoveryFinding:
 
 
 def unread(topic: str, failed: Failed) -> RecoveryFinding:
-    """The statement about something that could not be read."""
+    """Return an unknown finding for a check whose data could not be read."""
     return RecoveryFinding(topic, UNKNOWN, f"could not check: {failed.error}", failed.error.hint)
 
 
 def worst(findings: Iterable[RecoveryFinding]) -> FindingLevel:
-    """The worst level of these statements."""
-    return FindingLevel.worst((each.level for each in findings), default=OK)
+    """Return the worst level of the findings; OK if there are none."""
+    return FindingLevel.worst((finding.level for finding in findings), default=OK)

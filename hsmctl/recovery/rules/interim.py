@@ -1,7 +1,9 @@
-"""Whether a backup is to blame for a difference from a manifest, or the cluster changed between the two.
+"""Decides whether a difference in a restore test is the backup's fault, or a change in the cluster.
 
-The cluster's audit logs show what changed in between. What an older manifest has and the cluster still has, it also had
-when the backup was taken.
+A restore test compares a restored backup with a manifest, a list of the cluster's keys and users from another time.
+`judge_drill` asks `Interim` about each difference, and fails the test only for those blamed on the backup. There are
+two kinds of evidence. The audit logs show what changed between the two times. And what both an older manifest and
+today's cluster have must also have existed when the backup was taken.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from hsmctl.recovery.rules.manifest import USER, BackupDifference, Manifest, Man
 from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of, without_session_keys
 from hsmctl.sync.rules.sightings import CLOCKS_APART
 
-_SHARE = "CN_SHARE_OBJECT"
+_SHARE_OPCODE = "CN_SHARE_OBJECT"
 
 
 class Blame(Enum):
@@ -25,22 +27,22 @@ class Blame(Enum):
 
     BACKUP = auto()
     CHANGE = auto()
-    """The cluster changed between the two."""
+    """The cluster changed between the manifest and the backup."""
     UNKNOWN = auto()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InterimEvidence:
-    """Holds what was read of the original cluster, to explain differences with."""
+    """What was read from the source cluster to explain the differences."""
 
     logs: Mapping[str, Sequence[AuditEntry]] = field(default_factory=dict)
-    """By HSM, for the `log_period`."""
+    """The audit log entries of each HSM during the `log_period`."""
     log_failure: str = ""
-    """Why they could not be read completely."""
+    """Why the logs could not be read completely; empty if they were."""
     left_out: frozenset[str] = frozenset()
     """The opcodes that are so frequent that they were read only for the keys that differ."""
     today: tuple[ManifestEntry, ...] = ()
-    """Its users and keys now, as far as they were read; only if the manifest is older than the backup."""
+    """The cluster's current users and keys. They are read only if the manifest is older than the backup."""
 
 
 def log_period(manifest_at: datetime, backup_at: datetime) -> tuple[datetime, datetime]:
@@ -65,11 +67,11 @@ class Interim:
         )
         self._backup_at = backup_at
         self._has_all_key_changes = evidence.left_out.isdisjoint(self._key_opcodes)
-        self._events = self._events_by_subject(entries)
+        self._events = self._group_events(entries)
         self._keys = {key.reference: key for key in manifest.keys}
         self._known_handles = {handle_of(entry.reference) for entry in (*manifest.keys, *restored)}
-        self._unchanged = _equal_in((*manifest.users, *manifest.keys), evidence.today)
-        self._restored_as_today = _equal_in(evidence.today, restored)
+        self._unchanged = _unchanged_identities((*manifest.users, *manifest.keys), evidence.today)
+        self._restored_as_today = _unchanged_identities(evidence.today, restored)
         self.log_doubt = evidence.log_failure or _log_gap(evidence.logs, manifest.taken_at, backup_at)
         """Why the logs may lack a change; empty if they have all."""
         logged_handles = self._handles_with(self._key_opcodes)
@@ -77,7 +79,7 @@ class Interim:
         self._numbers_match = not logged_handles or not self._known_handles.isdisjoint(logged_handles - {0})
 
     def blame(self, difference: BackupDifference) -> Blame:
-        """Return why a key or user differs."""
+        """Return whether a differing key or user is due to the backup, to a change, or to an unknown cause."""
         is_user = difference.kind == USER
         is_attribute = difference.mismatch is Mismatch.ATTRIBUTES
         is_unchanged = _identity(difference) in self._unchanged
@@ -85,44 +87,48 @@ class Interim:
             return Blame.BACKUP
         if is_attribute and _identity(difference) in self._restored_as_today:
             return Blame.CHANGE
-        logged = self._blame_by_time(self._explaining_events(difference))
-        if logged is not Blame.BACKUP:
-            return logged
+        blame_by_logs = self._blame_by_time(self._explaining_events(difference))
+        if blame_by_logs is not Blame.BACKUP:
+            return blame_by_logs
         if is_user and is_attribute:  # the logs show neither a lock nor MFA, and a lock may have ended since
             return Blame.UNKNOWN
         if is_unchanged or (not self.log_doubt and (is_user or self._numbers_match)):
             return Blame.BACKUP
         return Blame.UNKNOWN
 
-    def blame_count(self, lacking: int) -> Blame:
-        """Return why the backup has this many fewer of the keys that were only counted. A count is some minutes old."""
+    def blame_count(self, missing_count: int) -> Blame:
+        """Return why the backup lacks this many of the keys that were only counted, not listed.
+
+        A count is some minutes old, so changes close to its time make the answer unknown.
+        """
         handles = self._handles_with(self._key_opcodes) - self._known_handles
         short_lived = self._handles_with(CREATES) & self._handles_with({TOMBSTONE})
         blames = [self._blame_by_time(self._events_of(handle, self._key_opcodes)) for handle in handles - short_lived]
-        if blames.count(Blame.CHANGE) >= lacking:
+        if blames.count(Blame.CHANGE) >= missing_count:
             return Blame.CHANGE
         has_user_changes = any(
             self._events_of(user, self._user_opcodes) for user in self._manifest.scope.unlisted_users
         )
-        if self.log_doubt or not self._has_all_key_changes or has_user_changes or len(handles) >= lacking:
+        if self.log_doubt or not self._has_all_key_changes or has_user_changes or len(handles) >= missing_count:
             return Blame.UNKNOWN
         return Blame.BACKUP
 
-    def _events_by_subject(self, entries: Iterable[AuditEntry]) -> Mapping[int | str, Sequence[AuditEntry]]:
+    def _group_events(self, entries: Iterable[AuditEntry]) -> Mapping[int | str, Sequence[AuditEntry]]:
         """Group log entries by the handle of their key, or else by their user; under 0 if they name neither."""
         events: dict[int | str, list[AuditEntry]] = defaultdict(list)
         for entry in entries:
-            for subject in entry.handles or (entry.user.lower() or 0,):
+            for handle_or_user in entry.handles or (entry.user.lower() or 0,):
                 if entry.opcode in CREATES and entry.at < self._manifest.taken_at:
-                    events[subject].clear()  # those were about an earlier key with this handle
-                events[subject].append(entry)
+                    events[handle_or_user].clear()  # those were about an earlier key with this handle
+                events[handle_or_user].append(entry)
         return events
 
-    def _events_of(self, subject: int | str, opcodes: Collection[str]) -> list[AuditEntry]:
-        return [entry for entry in self._events.get(subject, ()) if entry.opcode in opcodes]
+    def _events_of(self, handle_or_user: int | str, opcodes: Collection[str]) -> list[AuditEntry]:
+        return [entry for entry in self._events.get(handle_or_user, ()) if entry.opcode in opcodes]
 
     def _handles_with(self, opcodes: Collection[str]) -> set[int]:
-        return {subject for subject in self._events if isinstance(subject, int) and self._events_of(subject, opcodes)}
+        """Return the handles of the keys for which the logs have one of these operations."""
+        return {handle for handle in self._events if isinstance(handle, int) and self._events_of(handle, opcodes)}
 
     def _explaining_events(self, difference: BackupDifference) -> list[AuditEntry]:
         """Return the logged changes that lead to this difference if they lie between the manifest and the backup."""
@@ -131,9 +137,9 @@ class Interim:
         owner = self._keys[difference.reference].attributes.get("owners", "")
         opcodes = set(self._key_opcodes)
         if difference.mismatch is Mismatch.ATTRIBUTES:
-            opcodes |= {"CN_MODIFY_OBJECT", _SHARE}
+            opcodes |= {"CN_MODIFY_OBJECT", _SHARE_OPCODE}
         elif owner and owner not in self._manifest.listed_by:  # it is listed only while it is shared
-            opcodes.add(_SHARE)
+            opcodes.add(_SHARE_OPCODE)
         return self._events_of(handle_of(difference.reference), opcodes) + self._events_of(owner, self._user_opcodes)
 
     def _blame_by_time(self, events: Sequence[AuditEntry]) -> Blame:
@@ -153,15 +159,18 @@ def _identity(entry: ManifestEntry | BackupDifference) -> tuple[str, str]:
     return entry.kind, entry.reference or entry.name
 
 
-def _equal_in(entries: Sequence[ManifestEntry], others: Sequence[ManifestEntry]) -> set[tuple[str, str]]:
+def _unchanged_identities(entries: Sequence[ManifestEntry], others: Sequence[ManifestEntry]) -> set[tuple[str, str]]:
     """Return the identities of the entries that `others` has without a difference."""
     return set(map(_identity, entries)) - set(map(_identity, differences(entries, others)[0]))
 
 
-def _log_gap(logs: Mapping[str, Sequence[AuditEntry]], *ends: datetime) -> str:
-    """Return why the logs may lack a change. The login of a manifest and a backup each leave an entry."""
+def _log_gap(logs: Mapping[str, Sequence[AuditEntry]], *times_to_cover: datetime) -> str:
+    """Return why the logs may lack a change; empty if they look complete.
+
+    The login for a manifest and a backup each leave an entry, so complete logs have one near both `times_to_cover`.
+    """
     times = [entry.at for log in logs.values() for entry in log]
-    if not all(any(abs(time - end) <= CLOCKS_APART for time in times) for end in ends):
+    if not all(any(abs(time - required_time) <= CLOCKS_APART for time in times) for required_time in times_to_cover):
         return "the audit logs do not cover that time"
     if any(any(gaps(log)) for log in logs.values()):
         return "the audit logs lack entries"

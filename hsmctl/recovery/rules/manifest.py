@@ -1,4 +1,9 @@
-"""A manifest: the keys and users of a healthy cluster, and how a restored cluster differs from it."""
+"""Defines the manifest, a list of a healthy cluster's keys and users, and compares a backup with it.
+
+`recovery manifest` builds the entries from what cloudhsm-cli reports, and signs them. The restore test (`backup drill`)
+builds the same entries for a restored cluster, and `differences` finds those that are missing or changed. A key's value
+is represented only by its check value or a digest of its public part.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,7 @@ from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
 USER = "user"
 """The `kind` of a user's entry."""
 _POINT_BYTES = (133, 97, 65, 57, 32)
-"""Lengths of bare EC points. Some releases print a DER header before them."""
+"""The lengths of raw EC points. Some releases of cloudhsm-cli print a DER header before them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,9 +30,10 @@ class ManifestEntry:
     """One key or user; nothing in it is secret."""
 
     kind: str
-    """user, or the class of a key."""
+    """`user`, or the class of a key."""
     name: str
     reference: str = ""
+    """The key reference of cloudhsm-cli; empty for a user."""
     check_value: str = ""
     public_sha256: str = ""
     """The digest of an RSA modulus or an EC point."""
@@ -40,13 +46,13 @@ class ManifestEntry:
 
     @property
     def users(self) -> set[str]:
-        """Return the owner of a key, and the users that it is shared with."""
+        """The owner of a key, and the users that it is shared with."""
         return {*self.attributes.get("owners", "").split(), *self.attributes.get("shared-users", "").split()}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Manifest:
-    """What a cluster held at one time."""
+    """The users and keys that a cluster had at one time."""
 
     cluster_id: str
     taken_at: datetime
@@ -56,13 +62,13 @@ class Manifest:
     """The crypto users that listed the keys."""
     has_all_keys: bool
     hidden_keys: int
-    """How many more token keys CloudWatch counted: those of other users."""
+    """The number of token keys that CloudWatch counted beyond those listed; they belong to other users."""
     users: tuple[ManifestEntry, ...]
     keys: tuple[ManifestEntry, ...]
 
     @property
     def scope(self) -> KeyScope:
-        """Return whose keys it has."""
+        """Whose keys the manifest lists, and which crypto users it leaves out."""
         crypto_users = (user.name for user in self.users if user.attributes.get("role") == Role.CRYPTO_USER)
         unlisted = (
             UnlistedUser(user=name, reason=UnlistedReason.NOT_ASKED, why="the manifest does not have its keys")
@@ -73,7 +79,7 @@ class Manifest:
         return KeyScope.of(len(self.keys), self.listed_by, unlisted, counted_keys)
 
     def keys_seen_by(self, users: Collection[str]) -> tuple[ManifestEntry, ...]:
-        """Return the keys that these of its crypto users are known to have listed."""
+        """Return the manifest's keys that these crypto users are known to have listed."""
         if {*users} >= {*self.listed_by}:
             return self.keys
         return tuple(key for key in self.keys if not key.users.isdisjoint(users))
@@ -89,7 +95,7 @@ class Mismatch(Scale):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupDifference:
-    """A key or user that did not come back as the manifest has it."""
+    """A key or user that is missing from the restored backup or differs there; `says` describes how."""
 
     mismatch: Mismatch
     kind: str
@@ -126,70 +132,79 @@ def _key_entry(key: ReportedKey) -> ManifestEntry:
         kind=key.object_class or "key",
         name=key.label,
         reference=key.reference,
-        check_value=_hex(key.check_value),
+        check_value=_normalize_hex(key.check_value),
         public_sha256=_public_digest(key),
-        attributes={"key-type": key.key_type, "id": _hex(key.attributes.get("id")), **users, **flags},
+        attributes={"key-type": key.key_type, "id": _normalize_hex(key.attributes.get("id")), **users, **flags},
     )
 
 
-def _hex(value: object) -> str:
+def _normalize_hex(value: object) -> str:
     return str(value or "").lower().removeprefix("0x")
 
 
 def _public_digest(key: ReportedKey) -> str:
-    point = _hex(key.attributes.get("ec-point"))
+    """Return the SHA-256 of the key's RSA modulus or EC point; empty if it has neither."""
+    point = _normalize_hex(key.attributes.get("ec-point"))
     point = next((point[-2 * size :] for size in _POINT_BYTES if len(point) >= 2 * size), point)
-    public = _hex(key.attributes.get("modulus")).lstrip("0") or point
+    public = _normalize_hex(key.attributes.get("modulus")).lstrip("0") or point
     if public:
         return sha256(public.encode()).hexdigest()
     return ""
 
 
-_SAME: tuple[Callable[[ManifestEntry], Hashable], ...] = (
-    lambda each: (each.kind, each.name, each.fingerprint, each.reference),
-    lambda each: each.fingerprint and (each.kind, each.name, each.fingerprint),
-    lambda each: each.reference and (each.kind, each.reference),
-    lambda each: each.fingerprint and (each.kind, each.name),
+_MATCH_KEYS: tuple[Callable[[ManifestEntry], Hashable], ...] = (
+    lambda entry: (entry.kind, entry.name, entry.fingerprint, entry.reference),
+    lambda entry: entry.fingerprint and (entry.kind, entry.name, entry.fingerprint),
+    lambda entry: entry.reference and (entry.kind, entry.reference),
+    lambda entry: entry.fingerprint and (entry.kind, entry.name),
 )
-"""What pairs two entries, surest first. Labels repeat, and a restore to another HSM type may change references."""
+"""The functions by whose result entries are paired, most reliable first. An empty result pairs nothing. Several are
+needed because labels can repeat, and a restore to another HSM type may change key references."""
 
 
 def differences(
     wanted: Sequence[ManifestEntry], restored: Sequence[ManifestEntry]
 ) -> tuple[tuple[BackupDifference, ...], int]:
-    """Return how the restored entries differ, worst first, and how many of them the manifest does not have."""
-    found: list[BackupDifference] = []
-    for same in _SAME:
-        pairs, wanted, restored = _pair_entries(wanted, restored, same)
-        found += filter(None, (_compare_pair(*pair) for pair in pairs))
-    found += [_difference(each, Mismatch.MISSING, "missing in the backup") for each in wanted]
-    return tuple(sorted(found, key=lambda each: (each.mismatch.rank, each.name))), len(restored)
+    """Compare the manifest's entries with the restored ones.
+
+    Returns the differences, worst first, and the number of restored entries that the manifest does not have.
+    """
+    all_differences: list[BackupDifference] = []
+    for match_key in _MATCH_KEYS:
+        pairs, wanted, restored = _pair_entries(wanted, restored, match_key)
+        all_differences += filter(None, (_compare_pair(*pair) for pair in pairs))
+    all_differences += [_difference(entry, Mismatch.MISSING, "missing in the backup") for entry in wanted]
+    return tuple(sorted(all_differences, key=lambda difference: (difference.mismatch.rank, difference.name))), len(
+        restored
+    )
 
 
 def _pair_entries(
-    wanted: Sequence[ManifestEntry], restored: Sequence[ManifestEntry], same: Callable[[ManifestEntry], Hashable]
+    wanted: Sequence[ManifestEntry], restored: Sequence[ManifestEntry], match_key: Callable[[ManifestEntry], Hashable]
 ) -> tuple[list[tuple[ManifestEntry, ManifestEntry]], list[ManifestEntry], list[ManifestEntry]]:
-    """Return the pairs, and what is left of both sides."""
-    free: dict[Hashable, list[ManifestEntry]] = {}
+    """Pair the entries with equal match keys; return the pairs and the unpaired entries of each side."""
+    unpaired_restored: dict[Hashable, list[ManifestEntry]] = {}
     for entry in restored:
-        free.setdefault(same(entry), []).append(entry)
+        unpaired_restored.setdefault(match_key(entry), []).append(entry)
     pairs = []
-    left = []
+    unpaired_wanted = []
     for entry in wanted:
-        if (name := same(entry)) and free.get(name):
-            pairs.append((entry, free[name].pop()))
+        if (match_value := match_key(entry)) and unpaired_restored.get(match_value):
+            pairs.append((entry, unpaired_restored[match_value].pop()))
         else:
-            left.append(entry)
-    return pairs, left, [entry for entries in free.values() for entry in entries]
+            unpaired_wanted.append(entry)
+    return pairs, unpaired_wanted, [entry for entries in unpaired_restored.values() for entry in entries]
 
 
 def _compare_pair(wanted: ManifestEntry, restored: ManifestEntry) -> BackupDifference | None:
     """Return how a pair differs; attributes that only one release of cloudhsm-cli prints are left out."""
     if wanted.fingerprint != restored.fingerprint:
         return _difference(wanted, Mismatch.DIFFERENT, "different key value in the backup")
-    then, now = ({"label": each.name, **each.attributes} for each in (wanted, restored))
-    changed = [name for name in then if now.get(name, then[name]) != then[name]]
-    says = "; ".join(f"{name} is {now[name] or 'none'} in the backup, not {then[name] or 'none'}" for name in changed)
+    expected, actual = ({"label": entry.name, **entry.attributes} for entry in (wanted, restored))
+    changed = [name for name in expected if actual.get(name, expected[name]) != expected[name]]
+    says = "; ".join(
+        f"{name} is {actual[name] or 'none'} in the backup, not {expected[name] or 'none'}" for name in changed
+    )
     if changed:
         return _difference(wanted, Mismatch.ATTRIBUTES, says)
     return None

@@ -1,4 +1,9 @@
-"""Whether a cluster's keys are known to come back: customer CA, backup, manifest and drills."""
+"""Judges whether a cluster could be restored in its own region, for the first part of `recovery report`.
+
+`recovery/report.py` reads the data, and the functions here return findings with a level, a message and a fix. A drill
+is a restore test: it restores a backup into a temporary cluster and compares it with a manifest, a signed list of keys
+and users. A proof is a drill that passed.
+"""
 
 from __future__ import annotations
 
@@ -20,68 +25,73 @@ from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding
 from hsmctl.status.rules.drill_leftovers import DrillLeftover
 
 PROOF_AGE = timedelta(days=90)
+"""The default for the maximum age of the manifest and of the last drill that passed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryReport:
-    """Whether a cluster can be recovered."""
+    """The output of `recovery report`: whether a cluster can be restored, and whether it can fail over."""
 
     cluster_id: str
     level: FindingLevel
     proof: DrillResult | None
     """The newest drill that passed."""
     home: tuple[RecoveryFinding, ...]
-    """Whether its keys come back, in the order in which things are to be done."""
+    """The findings on restoring the cluster in its own region, in the order in which to fix them."""
     standby_region: str | None
     standby: tuple[RecoveryFinding, ...]
-    """Whether another region could take over, in the same order."""
+    """The findings on whether another region could take over, also in that order."""
 
 
-def of_leftovers(found: Iterable[DrillLeftover], running: Collection[str]) -> Iterator[RecoveryFinding]:
-    """The temporary clusters of drills; `running` are the ids of operations that a process is running."""
-    for each in found:
-        topic = each.cluster_id
-        if each.operation and each.operation.operation_id in running:
+def of_leftovers(leftovers: Iterable[DrillLeftover], running: Collection[str]) -> Iterator[RecoveryFinding]:
+    """Yield a finding for each temporary cluster of a drill, which is bad unless the drill is still running.
+
+    Args:
+        running: The ids of the operations that some process is running now.
+    """
+    for leftover in leftovers:
+        topic = leftover.cluster_id
+        if leftover.operation and leftover.operation.operation_id in running:
             yield RecoveryFinding(topic, OK, "temporary cluster of a running restore test")
             continue
-        what = (
-            f"the cluster with {counted(each.hsms, 'HSM')}, which is still billed"
-            if each.hsms
+        remains = (
+            f"the cluster with {counted(leftover.hsms, 'HSM')}, which is still billed"
+            if leftover.hsms
             else "the cluster or its backups"
         )
-        fix = each.resume or Command("recovery clean", each.cluster_id, cluster=None)
-        yield RecoveryFinding(topic, BAD, f"an unfinished restore test left behind {what}", fix)
+        fix = leftover.resume or Command("recovery clean", leftover.cluster_id, cluster=None)
+        yield RecoveryFinding(topic, BAD, f"an unfinished restore test left behind {remains}", fix)
 
 
 def of_customer_ca(located: Outcome[str]) -> RecoveryFinding:
-    """Without the customer CA's certificate no client connects to a restored cluster."""
+    """Check that the customer CA's certificate was found; without it no client connects to a restored cluster."""
     if isinstance(located, Failed):
         return RecoveryFinding("customer CA", BAD, str(located.error), customer_ca_hint(located.error))
     return RecoveryFinding("customer CA", OK, located.value)
 
 
 def of_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> RecoveryFinding:
-    """The age of the newest of these backups, judged as `backup check` does."""
-    found = checked(cluster, backups, now, MOST_FRESH)
+    """Check the age of the newest of these backups, as `backup check` does."""
+    backup_check = checked(cluster, backups, now, MOST_FRESH)
     fix = str(new_backup_fix(cluster.cluster_id))
-    if found.freshness is Freshness.NOT_APPLICABLE:
+    if backup_check.freshness is Freshness.NOT_APPLICABLE:
         fix = Command("backup list", cluster=cluster.cluster_id)
-    if found.newest is None:
+    if backup_check.newest is None:
         return RecoveryFinding(
             "backup", BAD, "no READY backup (backups that failed a restore test are not counted)", fix
         )
-    says = f"{found.newest.backup_id} is {age(now, found.newest.created)} old"
-    return RecoveryFinding("backup", *((BAD, says, fix) if found.freshness is Freshness.OLD else (OK, says, "")))
+    says = f"{backup_check.newest.backup_id} is {age(now, backup_check.newest.created)} old"
+    return RecoveryFinding("backup", *((BAD, says, fix) if backup_check.freshness is Freshness.OLD else (OK, says, "")))
 
 
 def is_just_restored(cluster: Cluster, backups: Sequence[Backup], drills: Sequence[PastDrill], now: datetime) -> bool:
-    """Whether its first backup is not due yet, and the one that it came from could be restored again."""
+    """Return whether the cluster's first backup is not due yet, and its source backup is still usable."""
     usable_ids = {backup.backup_id for backup in without_failed(backups, drills) if backup.state is BackupState.READY}
     return cluster.source_backup_id in usable_ids and awaits_first_backup(cluster, backups, now)
 
 
 def before_first_backup(finding: RecoveryFinding, cluster: Cluster) -> RecoveryFinding:
-    """The finding for a cluster that was just restored: what needs a backup of its own is only a warning."""
+    """Lower a bad finding to a warning if it is only due to a just-restored cluster having no backup yet."""
     if finding.level is not BAD:
         return finding
     if finding.topic == "backup":
@@ -92,36 +102,41 @@ def before_first_backup(finding: RecoveryFinding, cluster: Cluster) -> RecoveryF
     return finding
 
 
-def of_manifest(cluster_id: str, newest: datetime | None, now: datetime, most: timedelta) -> RecoveryFinding:
-    """The age of the newest manifest."""
+def of_manifest(cluster_id: str, newest: datetime | None, now: datetime, max_age: timedelta) -> RecoveryFinding:
+    """Check that a recent manifest exists; `newest` is the time of the latest, or None if there is none."""
     fix = Command("recovery manifest", cluster=cluster_id, options={"--sign": Blank("KEY")})
     if newest is None:
         return RecoveryFinding("manifest", WARN, "none on this machine; a restore test needs one", fix)
     says = f"signed {age(now, newest)} ago"
-    return RecoveryFinding("manifest", *((WARN, says, fix) if now - newest > most else (OK, says, "")))
+    return RecoveryFinding("manifest", *((WARN, says, fix) if now - newest > max_age else (OK, says, "")))
 
 
 def newest_proof(drills: Sequence[DrillResult]) -> DrillResult | None:
-    """The last drill that passed; `drills` are newest first."""
-    return next((each for each in drills if each.verdict is DrillVerdict.PASSED), None)
+    """Return the latest drill that passed, or None; `drills` must be sorted newest first."""
+    return next((drill for drill in drills if drill.verdict is DrillVerdict.PASSED), None)
 
 
-def of_proof(cluster_id: str, proof: DrillResult | None, now: datetime, most: timedelta) -> RecoveryFinding:
-    """The age of the newest drill that passed."""
+def of_proof(cluster_id: str, proof: DrillResult | None, now: datetime, max_age: timedelta) -> RecoveryFinding:
+    """Check that a drill has passed within `max_age`."""
     fix = Command("backup drill", cluster=cluster_id)
     if proof is None:
         return RecoveryFinding("proof", BAD, "no restore test has passed yet", fix)
     says = "; ".join((f"{age(now, proof.at)} ago, {proof}", *proof.notes))
-    return RecoveryFinding("proof", *((BAD, says, fix) if now - proof.at > most else (OK, says, "")))
+    return RecoveryFinding("proof", *((BAD, says, fix) if now - proof.at > max_age else (OK, says, "")))
 
 
 def of_bad_drills(drills: Sequence[DrillResult], failed: PastDrill | None, now: datetime) -> Iterator[RecoveryFinding]:
-    """The drill whose failure still counts, and a last one without a verdict; `drills` are newest first."""
-    for each in drills:
-        if failed and (each.verdict, each.backup_id, each.at) == (DrillVerdict.FAILED, failed.backup_id, failed.at):
-            names = tuple(map(str, each.differences))
-            fix = "after the next backup: " + Command("backup drill", cluster=each.cluster_id)
-            yield RecoveryFinding("failed drill", BAD, f"{age(now, each.at)} ago, {each}", fix, names)
+    """Yield a finding for an unresolved failed drill, and one if the latest drill had no verdict.
+
+    Args:
+        drills: The cluster's drills, newest first.
+        failed: The failed drill that still counts against the cluster; None if there is none.
+    """
+    for drill in drills:
+        if failed and (drill.verdict, drill.backup_id, drill.at) == (DrillVerdict.FAILED, failed.backup_id, failed.at):
+            names = tuple(map(str, drill.differences))
+            fix = "after the next backup: " + Command("backup drill", cluster=drill.cluster_id)
+            yield RecoveryFinding("failed drill", BAD, f"{age(now, drill.at)} ago, {drill}", fix, names)
             break
     if drills and (last := drills[0]).verdict is DrillVerdict.UNKNOWN:
         yield RecoveryFinding("last drill", WARN, f"{age(now, last.at)} ago, {last}", last.fix)

@@ -1,6 +1,8 @@
-"""Which keys exist only on HSMs that are lost.
+"""Finds the keys that would be lost with some HSMs because no remaining HSM has a copy.
 
-The lab's HSMs are read one by one. A real cluster reports only whether a key is on every HSM, and counts.
+`cluster what-if` passes the ids of the lost and the remaining HSMs, and prints the findings. In the lab, hsmctl's
+emulator, each HSM's keys can be listed separately, so the answer is exact. A real cluster reports only each HSM's key
+count, and whether a key is on every HSM (its coverage), so the answer can be unknown.
 """
 
 from __future__ import annotations
@@ -17,68 +19,83 @@ from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.replica import Reading
 
 TOPIC = "keys"
-_CHECK = Command("sync check", cluster=SAME_CLUSTER)
+_SYNC_CHECK_COMMAND = Command("sync check", cluster=SAME_CLUSTER)
 
 
-def by_readings(readings: Sequence[Reading], lost: set[str], left: set[str]) -> Iterator[RecoveryFinding]:
-    """Yield the keys without a copy afterwards, and those with a single one, from the inventory of each HSM."""
-    read = {each.replica.name: each.outcome.value for each in readings if isinstance(each.outcome, Ok)}
-    if missing := sorted((lost | left) - read.keys()):
-        yield RecoveryFinding(TOPIC, UNKNOWN, f"not read: {some(missing)}", _CHECK)
+def by_readings(readings: Sequence[Reading], lost: set[str], remaining: set[str]) -> Iterator[RecoveryFinding]:
+    """Report the keys that would have no copy, or only one, from the key list of each HSM."""
+    inventories = {
+        reading.replica.name: reading.outcome.value for reading in readings if isinstance(reading.outcome, Ok)
+    }
+    if unread_hsms := sorted((lost | remaining) - inventories.keys()):
+        yield RecoveryFinding(TOPIC, UNKNOWN, f"not read: {some(unread_hsms)}", _SYNC_CHECK_COMMAND)
         return
-    holders: dict[tuple[str, Hashable], set[str]] = {}
-    for name, inventory in read.items():
-        for key in (each for each in inventory.keys if not each.session):
-            holders.setdefault((str(key.identity), (key.identity, key.material)), set()).add(name)
-    copies = [(label, len(hsms & left)) for (label, _), hsms in holders.items() if hsms & lost]
-    gone, single = (tuple(sorted({label for label, count in copies if count == wanted})) for wanted in (0, 1))
-    if gone:
-        yield RecoveryFinding(TOPIC, BAD, f"no other HSM has {some(gone)}", _CHECK, gone)
+    hsms_by_key: dict[tuple[str, Hashable], set[str]] = {}
+    for name, inventory in inventories.items():
+        for key in (candidate for candidate in inventory.keys if not candidate.session):
+            hsms_by_key.setdefault((str(key.identity), (key.identity, key.material)), set()).add(name)
+    remaining_copies = [(label, len(hsms & remaining)) for (label, _), hsms in hsms_by_key.items() if hsms & lost]
+    lost_keys, single_copy_keys = (
+        tuple(sorted({label for label, count in remaining_copies if count == copy_count})) for copy_count in (0, 1)
+    )
+    if lost_keys:
+        yield RecoveryFinding(TOPIC, BAD, f"no other HSM has {some(lost_keys)}", _SYNC_CHECK_COMMAND, lost_keys)
     else:
-        yield RecoveryFinding(TOPIC, OK, f"{counted(len(holders), 'visible key')}: none would be lost")
-    if single and len(left) > 1:
-        says = f"one copy remains of {some(single)}; clients need two to use a key"
-        yield RecoveryFinding("single copies", WARN, says, _CHECK, single)
+        yield RecoveryFinding(TOPIC, OK, f"{counted(len(hsms_by_key), 'visible key')}: none would be lost")
+    if single_copy_keys and len(remaining) > 1:
+        says = f"one copy remains of {some(single_copy_keys)}; clients need two to use a key"
+        yield RecoveryFinding("single copies", WARN, says, _SYNC_CHECK_COMMAND, single_copy_keys)
 
 
-def by_evidence(evidence: ClusterEvidence, lost: set[str], left: set[str], *, needs_list: bool) -> RecoveryFinding:
-    """Return what the coverage of keys and the counts of HSMs say about sole copies.
+def by_evidence(evidence: ClusterEvidence, lost: set[str], remaining: set[str], *, needs_list: bool) -> RecoveryFinding:
+    """Judge from key coverage and from each HSM's key count whether a key could be lost.
 
-    With `needs_list`, equal counts are enough only for the users whose keys need not be listed.
+    Args:
+        needs_list: Whether the operator asked for a key listing. Equal counts are then enough only for the users whose
+            keys need not be listed.
     """
-    counts = {name: count for name, count in evidence.counts.get(KEY_METRIC, {}).items() if name in lost | left}
+    counts = {name: count for name, count in evidence.counts.get(KEY_METRIC, {}).items() if name in lost | remaining}
     uneven_keys = [key for key in evidence.known_keys if key.token and key.coverage != FULL]
-    partly = tuple(sorted({key.label or key.reference or "an unnamed key" for key in uneven_keys}))
-    which = f"not on every HSM: {some(partly)}" if partly else ""
-    if left <= counts.keys() and (more := max(counts.values()) - max(counts[name] for name in left)):
-        says = f"a failed HSM holds {counted(more, 'key')} more than any remaining one (from key counts)"
-        return RecoveryFinding(TOPIC, BAD, "; ".join(filter(None, (says, which))), _CHECK, partly)
-    if partly or len(set(counts.values())) > 1:
-        says = f"{which or 'the key counts differ'}; CloudHSM does not report which HSM has a key"
-        return RecoveryFinding(TOPIC, UNKNOWN, says, _CHECK, partly)
-    return _no_difference(evidence, len(lost | left), len(counts), needs_list=needs_list)
+    uneven_names = tuple(sorted({key.label or key.reference or "an unnamed key" for key in uneven_keys}))
+    uneven_text = f"not on every HSM: {some(uneven_names)}" if uneven_names else ""
+    if remaining <= counts.keys() and (surplus := max(counts.values()) - max(counts[name] for name in remaining)):
+        says = f"a failed HSM holds {counted(surplus, 'key')} more than any remaining one (from key counts)"
+        return RecoveryFinding(
+            TOPIC, BAD, "; ".join(filter(None, (says, uneven_text))), _SYNC_CHECK_COMMAND, uneven_names
+        )
+    if uneven_names or len(set(counts.values())) > 1:
+        says = f"{uneven_text or 'the key counts differ'}; CloudHSM does not report which HSM has a key"
+        return RecoveryFinding(TOPIC, UNKNOWN, says, _SYNC_CHECK_COMMAND, uneven_names)
+    return _judge_without_differences(evidence, len(lost | remaining), len(counts), needs_list=needs_list)
 
 
-def _no_difference(evidence: ClusterEvidence, hsms: int, counts: int, *, needs_list: bool) -> RecoveryFinding:
+def _judge_without_differences(
+    evidence: ClusterEvidence, hsm_count: int, counted_hsms: int, *, needs_list: bool
+) -> RecoveryFinding:
+    """Return the finding when no difference was seen: OK if the evidence is sufficient, and otherwise unknown.
+
+    Args:
+        counted_hsms: The number of HSMs that have a key count.
+    """
     scope = evidence.key_scope
-    if scope and (evidence.connected or 0) >= hsms:
-        return _listed_keys(scope, are_others_counted=counts == hsms, needs_list=needs_list)
+    if scope and (evidence.connected or 0) >= hsm_count:
+        return _judge_listed_keys(scope, are_others_counted=counted_hsms == hsm_count, needs_list=needs_list)
     failure = evidence.failures.get(EvidenceLevel.HOST) or evidence.failures.get(EvidenceLevel.LOGIN)
     if failure and needs_list:
-        return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {failure}", _CHECK)
-    if counts == hsms:
+        return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {failure}", _SYNC_CHECK_COMMAND)
+    if counted_hsms == hsm_count:
         says = "every HSM holds the same number of keys (only counts were compared)"
         if failure:
             says += f"; {failure}"
         return RecoveryFinding(TOPIC, OK, says)
     why = next(iter(evidence.failures.values()), "some HSMs have no key count")
-    return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {why}", _CHECK)
+    return RecoveryFinding(TOPIC, UNKNOWN, f"not read: {why}", _SYNC_CHECK_COMMAND)
 
 
-def _listed_keys(scope: KeyScope, *, are_others_counted: bool, needs_list: bool) -> RecoveryFinding:
-    """Return the finding if every HSM has the keys that were listed."""
+def _judge_listed_keys(scope: KeyScope, *, are_others_counted: bool, needs_list: bool) -> RecoveryFinding:
+    """Return the finding when every HSM has all listed keys; it depends on what is known of the unlisted ones."""
     others = scope.others("compared by count" if are_others_counted else "not listed")
     says = "; ".join((f"every HSM has {scope.keys}. {others}".rstrip(". "), *scope.failures))
     if scope.complete or (are_others_counted and (scope.is_enough or not needs_list)):
         return RecoveryFinding(TOPIC, OK, says, scope.fix)
-    return RecoveryFinding(TOPIC, UNKNOWN, says, scope.fix or _CHECK)
+    return RecoveryFinding(TOPIC, UNKNOWN, says, scope.fix or _SYNC_CHECK_COMMAND)

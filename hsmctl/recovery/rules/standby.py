@@ -1,4 +1,9 @@
-"""Whether another region could take over (user guide, copy-backup-to-region and cloned-clusters)."""
+"""Judges whether another region could take over from a cluster, for the second part of `recovery report`.
+
+A standby region needs a copy of a backup, enough quota, client hosts, and ideally a clone: a cluster that was restored
+from such a copy. `recovery/report.py` reads the regions, and the functions here return findings with a level, a message
+and a fix. A drill is a restore test. See the CloudHSM user guide, pages copy-backup-to-region and cloned-clusters.
+"""
 
 from __future__ import annotations
 
@@ -19,49 +24,69 @@ from hsmctl.recovery.rules.drill import origin, ready_backups
 from hsmctl.recovery.rules.finding import BAD, MORE_QUOTA, OK, UNKNOWN, WARN, RecoveryFinding, unread
 from hsmctl.status.rules.drill_leftovers import TAG
 
-_COPY = "backup copy"
+_COPY_TOPIC = "backup copy"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StandbyRegion:
-    """What another region has of a cluster."""
+    """The backup copy and the clone that another region has of a cluster."""
 
     name: str
     copy: Backup | None
     """The newest READY copy of a backup."""
     clone: Cluster | None
     clusters: tuple[Cluster, ...]
-    """All its clusters, which count for the quotas."""
+    """All clusters in the region, which count towards its quotas."""
 
 
 def standby_region(
     name: str, cluster: Cluster, clusters: Sequence[Cluster], backups: Sequence[Backup]
 ) -> StandbyRegion:
-    """Find copy and clone. A clone has the cluster's certificate, also after its backup is deleted."""
-    there = tuple(each for each in clusters if each.state is not ClusterState.DELETED)
-    copies = {each.backup_id for each in backups if origin(each) == cluster.cluster_id}
-    own = cluster.certificates.cluster
-    related = (each for each in there if each.source_backup_id in copies or (own and each.certificates.cluster == own))
-    clone = max((each for each in related if TAG not in each.tags), key=lambda one: len(one.active_hsms), default=None)
+    """Find the cluster's newest backup copy and its largest clone among a region's backups and clusters.
+
+    A clone is recognized by its source backup or, once that is deleted, by its certificate. The temporary clusters of
+    drills do not count.
+    """
+    existing = tuple(candidate for candidate in clusters if candidate.state is not ClusterState.DELETED)
+    copy_ids = {backup.backup_id for backup in backups if origin(backup) == cluster.cluster_id}
+    certificate = cluster.certificates.cluster
+    related = (
+        candidate
+        for candidate in existing
+        if candidate.source_backup_id in copy_ids or (certificate and candidate.certificates.cluster == certificate)
+    )
+    clone = max(
+        (candidate for candidate in related if TAG not in candidate.tags),
+        key=lambda candidate: len(candidate.active_hsms),
+        default=None,
+    )
     copy = next(iter(ready_backups(backups, cluster.cluster_id)), None)
-    return StandbyRegion(name=name, copy=copy, clone=clone, clusters=there)
+    return StandbyRegion(name=name, copy=copy, clone=clone, clusters=existing)
 
 
 def best(regions: Mapping[str, Outcome[StandbyRegion]], wanted: str | None) -> StandbyRegion | None:
-    """The wanted region, else the one with a clone, else the one with the newest copy."""
-    read = (each.value for _, each in sorted(regions.items()) if isinstance(each, Ok))
-    able = (each for each in read if each.copy or each.clone or each.name == wanted)
-    return max(able, key=lambda each: (bool(each.clone), str(each.copy.created) if each.copy else ""), default=None)
+    """Return the wanted region, or else one with a clone, or else the one with the newest copy; None if none."""
+    readable = (outcome.value for _, outcome in sorted(regions.items()) if isinstance(outcome, Ok))
+    candidates = (region for region in readable if region.copy or region.clone or region.name == wanted)
+    return max(
+        candidates,
+        key=lambda region: (bool(region.clone), str(region.copy.created) if region.copy else ""),
+        default=None,
+    )
 
 
 def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> RecoveryFinding:
-    """The statement if no region was seen to have a copy or a clone."""
-    failed = {name: each.error for name, each in sorted(regions.items()) if isinstance(each, Failed)}
-    for error in failed.values():
-        says = f"none found, but could not read {some(list(failed))}: {error}"
-        return RecoveryFinding(_COPY, UNKNOWN, says, error.hint, tuple(failed))
+    """Return the finding when no copy or clone was found: bad, or unknown if some region could not be read.
+
+    Args:
+        backup: The id of the backup that the fix suggests copying.
+    """
+    errors = {name: outcome.error for name, outcome in sorted(regions.items()) if isinstance(outcome, Failed)}
+    for error in errors.values():
+        says = f"none found, but could not read {some(list(errors))}: {error}"
+        return RecoveryFinding(_COPY_TOPIC, UNKNOWN, says, error.hint, tuple(errors))
     return RecoveryFinding(
-        _COPY,
+        _COPY_TOPIC,
         BAD,
         "no copy in another region",
         Command("backup copy", backup, cluster=None, options={"--to": Blank("REGION")}),
@@ -69,39 +94,46 @@ def of_no_region(regions: Mapping[str, Outcome[StandbyRegion]], backup: str) -> 
 
 
 def of_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
-    """The newest copy; `backup` is the newest one at home that has not failed a drill."""
+    """Check that the region has a recent backup copy that has not failed a drill.
+
+    Args:
+        backup: The id of the newest backup in the cluster's own region that has not failed a drill.
+    """
     copy = region.copy
     fix = Command("backup copy", backup, cluster=None, options={"--to": region.name})
     if copy is None:
-        return RecoveryFinding(_COPY, WARN if region.clone else BAD, f"none in {region.name}", fix)
+        return RecoveryFinding(_COPY_TOPIC, WARN if region.clone else BAD, f"none in {region.name}", fix)
     says = f"{copy.backup_id} in {region.name} contains the keys as of {age(now, copy.created)} ago"
     if failure_of(copy, drills):
-        return RecoveryFinding(_COPY, BAD, f"{says}; it failed a restore test", fix)
+        return RecoveryFinding(_COPY_TOPIC, BAD, f"{says}; it failed a restore test", fix)
     fresh = copy.source_backup == backup or (copy.created and now - copy.created <= OLDEST_COPY)
-    return RecoveryFinding(_COPY, *((OK, says, "") if fresh else (BAD, says, fix)))
+    return RecoveryFinding(_COPY_TOPIC, *((OK, says, "") if fresh else (BAD, says, fix)))
 
 
-def of_quotas(region: StandbyRegion, hsms: int, quotas: Outcome[RegionQuotas]) -> Iterator[RecoveryFinding]:
-    """Whether the region's quotas allow a cluster with this number of HSMs."""
+def of_quotas(region: StandbyRegion, hsm_count: int, quotas: Outcome[RegionQuotas]) -> Iterator[RecoveryFinding]:
+    """Check that the region's quotas allow a cluster with this number of HSMs."""
     if isinstance(quotas, Failed):
         yield unread("quotas", quotas)
         return
-    others = [each for each in region.clusters if each is not region.clone]
-    needed = {"cluster": len(others) + 1, "HSM": sum(len(existing_hsms(each)) for each in others) + hsms}
+    other_clusters = [cluster for cluster in region.clusters if cluster is not region.clone]
+    needed = {
+        "cluster": len(other_clusters) + 1,
+        "HSM": sum(len(existing_hsms(cluster)) for cluster in other_clusters) + hsm_count,
+    }
     for (name, count), quota in zip(needed.items(), quotas.value, strict=True):
-        whose = "by default; could not read the account's quota" if quota.documented else f"in {region.name}"
+        quota_source = "by default; could not read the account's quota" if quota.documented else f"in {region.name}"
         if count <= quota.value:
             level = OK
         elif quota.documented:
             level = UNKNOWN
         else:
             level = BAD
-        says = f"{count} needed, {quota.value} allowed {whose}"
+        says = f"{count} needed, {quota.value} allowed {quota_source}"
         yield RecoveryFinding(f"{name} quota", level, says, "" if level is OK else MORE_QUOTA)
 
 
-def of_clone(region: StandbyRegion, hsms: int, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
-    """The clone, and whether it has this number of HSMs."""
+def of_clone(region: StandbyRegion, hsm_count: int, drills: Sequence[PastDrill], now: datetime) -> RecoveryFinding:
+    """Check that the region has a clone with this number of active HSMs."""
     clone = region.clone
     in_region = {"--region": region.name}
     if clone is None:
@@ -113,22 +145,26 @@ def of_clone(region: StandbyRegion, hsms: int, drills: Sequence[PastDrill], now:
         }
         fix = Command("cluster create", cluster=None, options=options)
         return RecoveryFinding("clone", WARN, f"none in {region.name}; failover would start with a restore", fix)
-    has = f"{clone.cluster_id} has {len(clone.active_hsms)} of {counted(hsms, 'HSM')}"
-    says = f"{has}; restored {age(now, clone.created)} ago, and newer keys are not copied to it"
-    fix = Command("cluster scale", cluster=clone.cluster_id, options={"--to": str(hsms), **in_region})
-    return RecoveryFinding("clone", *((OK, says, "") if len(clone.active_hsms) >= hsms else (WARN, says, fix)))
+    size_text = f"{clone.cluster_id} has {len(clone.active_hsms)} of {counted(hsm_count, 'HSM')}"
+    says = f"{size_text}; restored {age(now, clone.created)} ago, and newer keys are not copied to it"
+    fix = Command("cluster scale", cluster=clone.cluster_id, options={"--to": str(hsm_count), **in_region})
+    return RecoveryFinding("clone", *((OK, says, "") if len(clone.active_hsms) >= hsm_count else (WARN, says, fix)))
 
 
 def of_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> RecoveryFinding:
-    """The client hosts that are configured for the clone's HSMs or, if it has none, are in the region."""
+    """Check that some client host is ready for the failover.
+
+    Args:
+        ready: For each host, whether it is configured for the clone's HSMs or, if there are none, is in the region.
+    """
     clone = region.clone
     topic = "client hosts"
-    what = f"in {region.name}"
+    condition = f"in {region.name}"
     fix = f"add a client in {region.name}: " + set_client(NAME, source=INSTANCE)
     if clone and clone.active_hsms:
-        what = f"configured for {clone.cluster_id}"
+        condition = f"configured for {clone.cluster_id}"
         fix = Command("client configure", Blank("HOST"), cluster=clone.cluster_id, options={"--region": region.name})
-    if names := tuple(name for name, each in sorted(ready.items()) if isinstance(each, Ok) and each.value):
-        return RecoveryFinding(topic, OK, f"{what}: {some(names)}", "", names)
-    failed = (unread(topic, each) for each in ready.values() if isinstance(each, Failed))
-    return next(failed, RecoveryFinding(topic, WARN, f"no client of the context is {what}", fix))
+    if names := tuple(name for name, outcome in sorted(ready.items()) if isinstance(outcome, Ok) and outcome.value):
+        return RecoveryFinding(topic, OK, f"{condition}: {some(names)}", "", names)
+    unread_findings = (unread(topic, outcome) for outcome in ready.values() if isinstance(outcome, Failed))
+    return next(unread_findings, RecoveryFinding(topic, WARN, f"no client of the context is {condition}", fix))

@@ -1,4 +1,9 @@
-"""What the loss of an HSM, a zone or the region would mean for a cluster."""
+"""Works out what the loss of an HSM, a zone or the region would mean for a cluster.
+
+`cluster what-if` has the `LossFacts` read once, calls `simulate_loss` for each assumed `Loss`, and prints the findings.
+They cover the remaining HSMs and throughput, the keys, the clients and KMS key stores. An `Outcome` holds a value or
+the error of reading it, and an error gives a finding of the level unknown.
+"""
 
 from __future__ import annotations
 
@@ -22,18 +27,19 @@ from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.replica import Reading
 
 KeyFacts = ClusterEvidence | tuple[Reading, ...]
+"""What is known about the keys: a real cluster's counts and coverage, or the key list of each emulated HSM."""
 
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """What is assumed to be lost."""
+    """The HSM, zone or region that is assumed to be lost."""
 
     kind: str
     """hsm, zone or region."""
     name: str
 
     def takes(self, hsm: Hsm) -> bool:
-        """Whether the HSM is lost with it."""
+        """Return whether the HSM is among what is lost."""
         return self.kind == "region" or self.name in (hsm.hsm_id, hsm.zone)
 
 
@@ -43,6 +49,7 @@ class LossFacts:
 
     cluster: Cluster
     unhealthy: Outcome[frozenset[str]]
+    """The ids of the HSMs that are unhealthy already, and so do not count as remaining."""
     keys: Outcome[KeyFacts]
     backups: Outcome[tuple[Backup, ...]]
     key_stores: Outcome[tuple[KeyStore, ...]]
@@ -53,7 +60,7 @@ class LossFacts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LossOutcome:
-    """The cluster after one loss."""
+    """The state of the cluster after one loss, and the findings about it."""
 
     cluster_id: str
     loss: Loss
@@ -66,30 +73,34 @@ class LossOutcome:
 
 
 def losses(cluster: Cluster, zone: str | None = None, hsm: str | None = None) -> tuple[Loss, ...]:
-    """The loss of this zone, given by name or last letter, or of this HSM; else of each zone in turn."""
+    """Return the loss of this HSM, or of this zone (by name or last letter), or else one loss for each zone."""
     if hsm is not None:
         return (Loss("hsm", find_hsm(cluster, hsm).hsm_id),)
     zones = cluster.hsms_by_zone()
-    chosen = tuple(Loss("zone", name) for name in zones if zone in (None, name, name[-1:]))
-    if not chosen:
+    zone_losses = tuple(Loss("zone", name) for name in zones if zone in (None, name, name[-1:]))
+    if not zone_losses:
         raise Conflict(f"{cluster.cluster_id} has no zone {zone}", f"its AZs: {', '.join(zones)}", "use one of them")
-    return chosen
+    return zone_losses
 
 
 def after(facts: LossFacts, loss: Loss, standby: Sequence[RecoveryFinding] = ()) -> LossOutcome:
-    """The cluster after a loss; `standby` says whether another region could take over."""
-    sick = facts.unhealthy.value if isinstance(facts.unhealthy, Ok) else frozenset()
-    working = [hsm for hsm in facts.cluster.active_hsms if hsm.hsm_id not in sick]
+    """Return the outcome of a loss.
+
+    Args:
+        standby: Findings on whether another region could take over, which are appended.
+    """
+    unhealthy_ids = facts.unhealthy.value if isinstance(facts.unhealthy, Ok) else frozenset()
+    working = [hsm for hsm in facts.cluster.active_hsms if hsm.hsm_id not in unhealthy_ids]
     lost = [hsm for hsm in working if loss.takes(hsm)]
-    left = [hsm for hsm in working if not loss.takes(hsm)]
-    effects = _reduced(facts, loss, lost, left) if left else _outage(facts, loss)
-    findings = (*effects, *_key_stores(facts, left), *standby)
+    remaining = [hsm for hsm in working if not loss.takes(hsm)]
+    effects = _partial_loss_findings(facts, loss, lost, remaining) if remaining else _outage_findings(facts, loss)
+    findings = (*effects, *_key_store_findings(facts, remaining), *standby)
     return LossOutcome(
         cluster_id=facts.cluster.cluster_id,
         loss=loss,
         level=worst(findings),
-        hsms_lost=_ids(lost),
-        hsms_left=_ids(left),
+        hsms_lost=_sorted_ids(lost),
+        hsms_left=_sorted_ids(remaining),
         findings=findings,
         key_scope=_key_scope(facts.keys),
     )
@@ -101,12 +112,12 @@ def _key_scope(keys: Outcome[KeyFacts]) -> KeyScope | None:
     return None
 
 
-def _ids(hsms: Sequence[Hsm]) -> tuple[str, ...]:
+def _sorted_ids(hsms: Sequence[Hsm]) -> tuple[str, ...]:
     return tuple(sorted(hsm.hsm_id for hsm in hsms))
 
 
-def _add(cluster: Cluster, loss: Loss) -> str:
-    """The command that adds an HSM where it helps most."""
+def _add_hsm_fix(cluster: Cluster, loss: Loss) -> str:
+    """Return the command that adds an HSM in the remaining zone that has the fewest."""
     zones = {zone: len(hsms) for zone, hsms in cluster.hsms_by_zone().items() if zone != loss.name}
     if not zones:
         return (
@@ -117,41 +128,45 @@ def _add(cluster: Cluster, loss: Loss) -> str:
     return Command("hsm add", cluster=cluster.cluster_id, options={"--zone": min(zones, key=zones.__getitem__)})
 
 
-def _reduced(facts: LossFacts, loss: Loss, lost: Sequence[Hsm], left: Sequence[Hsm]) -> Iterator[RecoveryFinding]:
-    before = len(lost) + len(left)
-    add = _add(facts.cluster, loss)
-    says = f"{len(left)} of {before} remain, in {counted(len({hsm.zone for hsm in left}), 'AZ')}"
-    yield RecoveryFinding("HSMs", OK, says) if left[1:] else RecoveryFinding("HSMs", WARN, says, add)
+def _partial_loss_findings(
+    facts: LossFacts, loss: Loss, lost: Sequence[Hsm], remaining: Sequence[Hsm]
+) -> Iterator[RecoveryFinding]:
+    """Yield the findings for a loss that leaves at least one HSM."""
+    hsm_count = len(lost) + len(remaining)
+    fix = _add_hsm_fix(facts.cluster, loss)
+    says = f"{len(remaining)} of {hsm_count} remain, in {counted(len({hsm.zone for hsm in remaining}), 'AZ')}"
+    yield RecoveryFinding("HSMs", OK, says) if remaining[1:] else RecoveryFinding("HSMs", WARN, says, fix)
     if isinstance(facts.unhealthy, Failed):
         yield unread("HSM health", facts.unhealthy)
     says = (
-        f"{100 * len(left) // before} % of the throughput remains; the load per HSM is {before / len(left):.2f} "
-        "times as high"
+        f"{100 * len(remaining) // hsm_count} % of the throughput remains; "
+        f"the load per HSM is {hsm_count / len(remaining):.2f} times as high"
     )
-    yield RecoveryFinding("capacity", *((OK, says, "") if len(left) > len(lost) else (WARN, says, add)))
-    yield from _keys(facts, set(_ids(lost)), set(_ids(left)))
+    yield RecoveryFinding("capacity", *((OK, says, "") if len(remaining) > len(lost) else (WARN, says, fix)))
+    yield from _keys(facts, set(_sorted_ids(lost)), set(_sorted_ids(remaining)))
     for client in facts.clients:
-        yield from client_after(client, facts.cluster, loss.name if loss.kind == "zone" else "", left)
+        yield from client_after(client, facts.cluster, loss.name if loss.kind == "zone" else "", remaining)
 
 
-def _keys(facts: LossFacts, lost: set[str], left: set[str]) -> Iterator[RecoveryFinding]:
+def _keys(facts: LossFacts, lost: set[str], remaining: set[str]) -> Iterator[RecoveryFinding]:
     keys = facts.keys
     if isinstance(keys, Failed):
         yield unread(TOPIC, keys)
     elif isinstance(keys.value, ClusterEvidence):
-        yield by_evidence(keys.value, lost, left, needs_list=facts.needs_key_list)
+        yield by_evidence(keys.value, lost, remaining, needs_list=facts.needs_key_list)
     else:
-        yield from by_readings(keys.value, lost, left)
+        yield from by_readings(keys.value, lost, remaining)
 
 
-def _outage(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
-    whole = loss.kind == "region"
+def _outage_findings(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
+    """Yield the findings for a loss that leaves no HSM."""
+    is_region_lost = loss.kind == "region"
     names = tuple(client.name for client in facts.clients)
-    yield RecoveryFinding("HSMs", BAD, "none left", "" if whole else _add(facts.cluster, loss))
+    yield RecoveryFinding("HSMs", BAD, "none left", "" if is_region_lost else _add_hsm_fix(facts.cluster, loss))
     yield RecoveryFinding(
         "clients", BAD, "no client can use the cluster" + (f": {some(names)}" if names else ""), "", names
     )
-    if whole:
+    if is_region_lost:
         yield RecoveryFinding(TOPIC, BAD, "only keys in a backup copy or clone in another region survive")
     elif isinstance(facts.backups, Failed):
         yield unread(TOPIC, facts.backups)
@@ -166,23 +181,26 @@ def _outage(facts: LossFacts, loss: Loss) -> Iterator[RecoveryFinding]:
         )
 
 
-def _key_stores(facts: LossFacts, left: Sequence[Hsm]) -> Iterator[RecoveryFinding]:
-    """KMS needs one HSM to use keys, and two in different zones to create one (KMS developer guide)."""
+def _key_store_findings(facts: LossFacts, remaining: Sequence[Hsm]) -> Iterator[RecoveryFinding]:
+    """Yield a finding for each KMS key store of the cluster.
+
+    KMS needs one HSM to use keys, and two in different zones to create one (KMS developer guide).
+    """
     if isinstance(facts.key_stores, Failed):
         yield unread("key stores", facts.key_stores)
         return
-    stores = [each for each in facts.key_stores.value if each.cluster_id == facts.cluster.cluster_id]
+    stores = [store for store in facts.key_stores.value if store.cluster_id == facts.cluster.cluster_id]
     if not stores:
         yield RecoveryFinding("key stores", OK, "no KMS key store uses the cluster")
     for store in stores:
-        yield RecoveryFinding(f"key store {store.name}", *_key_store(store, len({hsm.zone for hsm in left})))
+        yield RecoveryFinding(f"key store {store.name}", *_judge_key_store(store, len({hsm.zone for hsm in remaining})))
 
 
-def _key_store(store: KeyStore, zones: int) -> tuple[FindingLevel, str]:
+def _judge_key_store(store: KeyStore, remaining_zones: int) -> tuple[FindingLevel, str]:
     if store.state != "connected":
         return WARN, f"it is already {store.state}"
-    if not zones:
+    if not remaining_zones:
         return BAD, "its KMS keys cannot be used"
-    if zones == 1:
+    if remaining_zones == 1:
         return WARN, "existing KMS keys work, but creating new ones needs HSMs in two AZs"
     return OK, "enough HSMs remain to use and create KMS keys"
