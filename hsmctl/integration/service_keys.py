@@ -212,7 +212,7 @@ class ServiceKeys:
         return self.certificates.public(self.replicas, name_of(key), seconds=seconds_left())[1].decode()
 
     def check_label(self, key: ServiceKey) -> None:
-        """Refuse a new key's label if it belongs to a key of this user that is known to be missing."""
+        """Raise Conflict if a new key's label belongs to a key of this user that is missing on some HSM."""
         self._user_connection.use(KeyLabels).check(self.replicas[0], [key.identity])
 
     def generate(self, key: ServiceKey) -> None:

@@ -30,16 +30,16 @@ ReadFiles = Callable[[str], Mapping[str, str]]
 
 @dataclass(frozen=True, slots=True)
 class Directive:
-    """One directive in the configuration of NGINX or Apache. That of a block or section has others in its `body`."""
+    """One directive in the configuration of NGINX or Apache. A block or section has its directives in `body`."""
 
     file: str
     line: int
     name: str
-    """For Apache it is in lower case, and that of a section begins with <."""
+    """The directive's name. For Apache it is in lower case, and a section's name begins with `<`."""
     values: Sequence[str]
     body: list[Directive] = field(default_factory=list)
     conditional: bool = False
-    """Whether only the running server knows if it applies."""
+    """Whether it is inside a section whose condition only the running server can evaluate."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,9 +1,9 @@
 """The commands that change a KMS key store: `kms store create`, `connect`, `disconnect`, `repair` and `delete`.
 
 A key store keeps its keys in a CloudHSM cluster, where KMS logs in as the crypto user kmsuser. Each command builds a
-plan with `KeyStores`, which `run_change` or `run_waived` shows, has confirmed and runs. `@waiver` adds an option that
-overrides a safety check, and its reason arrives in `**why`. `@through()` adds the options for the admin's login, which
-arrive in `reach`.
+plan with `KeyStores`; `run_change` or `run_waived` shows it, asks for confirmation and runs it. `@waiver` adds an
+option that overrides a safety check, and its reason arrives in `**why`. `@through()` adds the options for the admin's
+login, which arrive in `reach`.
 """
 
 from __future__ import annotations

@@ -22,7 +22,10 @@ _TITLES = {"proof": "restore test", "failed drill": "failed test", "last drill":
 
 @dataclass(frozen=True, slots=True)
 class RecoveryFinding:
-    """The result of one check: its `topic`, its level, the message in `says`, and the next step in `fix`."""
+    """The result of one check: its `topic`, its level, the message in `says`, and the next step in `fix`.
+
+    It is also a row of the commands' JSON output.
+    """
 
     topic: str
     level: FindingLevel

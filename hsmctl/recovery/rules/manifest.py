@@ -41,7 +41,7 @@ class ManifestEntry:
 
     @property
     def fingerprint(self) -> str:
-        """Return what stands for a key's value; empty for users and for keys without a check value."""
+        """The text that represents a key's value; empty for users, and for keys that reveal nothing of it."""
         return self.check_value + self.public_sha256
 
     @property
