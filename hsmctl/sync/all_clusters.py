@@ -1,4 +1,9 @@
-"""Checks every cluster of the context at the same time. One that fails or hangs costs only its own result."""
+"""Runs the sync check of every cluster of the context in parallel, for `sync check --all-clusters`.
+
+A sync check finds out whether all HSMs of a cluster hold the same keys. Each cluster gets an outcome of its own: a
+result, an error, or the reason why it was skipped. So a cluster that fails or hangs does not affect the others.
+`commands/clusters_report.py` prints the outcomes.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,7 @@ from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.sync.rules.result import SyncResult
 
 _PART_FOR_READING = 0.95
-"""The rest of the time limit lets a late check report what it has seen."""
+"""The share of the time limit for reading. In the rest, a slow check reports what it has read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +46,7 @@ class AllClusterChecks(Service):
         Raises:
             Conflict: there is no cluster to check, so that a job in the wrong region does not pass.
         """
-        request = replace(request, via=request.via or self._plain_level(request))
+        request = replace(request, via=request.via or self._default_level(request))
         choose_sources(self.context, request, None)  # refuses wrong options once, and not in every row
         clusters = self.account.clusters() or (self.account.only(None),)
         if request.via not in (EvidenceLevel.CONTROL, EvidenceLevel.HOST):
@@ -53,7 +58,7 @@ class AllClusterChecks(Service):
         _ = self.connection.history, self.connection.console  # made now, so that all threads use the same
         outcomes: dict[str, ClusterOutcome] = {}
         for cluster_id, outcome in each(
-            cluster_ids, lambda name: self._check_one(name, request, deadline), clock=self.clock, deadline=deadline
+            cluster_ids, lambda name: self._check_cluster(name, request, deadline), clock=self.clock, deadline=deadline
         ):
             outcomes[cluster_id] = outcome.error if isinstance(outcome, Failed) else outcome.value
         if all(isinstance(outcome, Skipped) for outcome in outcomes.values()):
@@ -61,13 +66,16 @@ class AllClusterChecks(Service):
             raise Conflict("no cluster was checked", why, Command("cluster list", cluster=None))
         return outcomes
 
-    def _plain_level(self, request: SyncRequest) -> EvidenceLevel:
-        """Return the highest evidence that the context allows. Naming it keeps other clusters' tokens out."""
+    def _default_level(self, request: SyncRequest) -> EvidenceLevel:
+        """Return the most thorough `--via` level that the context's settings allow.
+
+        Without an explicit level, each cluster's check would also compare the tokens of other clusters.
+        """
         if request.client or EvidenceLevel.LOGIN in plain_levels(self.context):
             return EvidenceLevel.LOGIN
         return EvidenceLevel.CONTROL
 
-    def _check_one(self, cluster_id: str, request: SyncRequest, deadline: float) -> SyncResult | Skipped:
+    def _check_cluster(self, cluster_id: str, request: SyncRequest, deadline: float) -> SyncResult | Skipped:
         cluster = self.account.anywhere(cluster_id)
         if cluster.state is ClusterState.DELETED:
             why = "the setting clusters still names it"
@@ -78,6 +86,7 @@ class AllClusterChecks(Service):
         return self.use(SyncChecks).check(KnownTarget(self.connection, cluster), replace(request, seconds=seconds))
 
     def _why_skipped(self, cluster: Cluster) -> str:
+        """Return why the cluster needs no check; empty if it is to be checked."""
         if cluster.region != self.account.region:
             return f"it is in {cluster.region}, which needs a check with --region"
         if cluster.is_temporary:

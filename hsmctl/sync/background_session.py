@@ -1,4 +1,9 @@
-"""A session of cloudhsm-cli that a thread starts and logs in, beside the work on a cluster's token."""
+"""Runs a cloudhsm-cli session on a background thread, while the caller works with a PKCS#11 token.
+
+Starting cloudhsm-cli on a client host is slow. So `key_coverage.py` starts it while keys are still being created, and
+later submits questions, such as whether every HSM has those keys. A question is a function that gets the logged-in
+session; it runs on the session's thread.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +29,15 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _CLOSING_SECONDS = 2.0
+"""How long `close` waits for a login that is in progress."""
 
 
 class BackgroundSession:
-    """Answers questions in turn, as the crypto user of a token. The first error ends it."""
+    """Runs questions one after another, logged in as the crypto user of a cluster's token.
+
+    The thread starts cloudhsm-cli at once, but logs in only after `log_in` or `ask`. The first error ends the session,
+    and is raised for every question that has no answer yet.
+    """
 
     def __init__(self, connection: Connection, replica: Replica) -> None:
         self.cluster_id = replica.cluster_id
@@ -45,18 +55,25 @@ class BackgroundSession:
         self._thread = FanOut([replica.cluster_id], serve, connection.clock)
 
     def log_in(self) -> None:
-        """Let cloudhsm-cli log in. It waits for the token to accept the password, which tells more about a refusal."""
+        """Allow the thread to log in.
+
+        The login is held back so that the PKCS#11 token tries the password first: its errors say more about a refusal.
+        """
         self._may_log_in.set()
 
     def ask(self, question: Callable[[CliSession], T], deadline: float) -> Callable[[], T]:
-        """Start a question. The returned function waits for its answer, or raises the session's error."""
+        """Queue a question, and return a function that waits for its answer.
+
+        That function raises the session's error if the session ends first, or a time-out at `deadline`, a monotonic
+        time.
+        """
         answer: Future[T] = Future()
         self._questions.put(lambda session: answer.set_result(question(session)))
         self.log_in()
         return partial(self._wait_for, answer, deadline)
 
     def close(self) -> None:
-        """End the thread. A login that is under way is waited for, so that a refusal is recorded."""
+        """End the thread. Wait briefly for a login in progress, so that a refused password is recorded."""
         is_logging_in = self._may_log_in.is_set() and not self._is_logged_in
         self.is_closed = True
         self._may_log_in.set()
@@ -75,6 +92,7 @@ class BackgroundSession:
         raise self._error
 
     def _serve(self, chooser: ConsoleChooser, login: Login, cluster_id: str) -> None:
+        """Run the thread: start cloudhsm-cli, wait for permission, log in, and run the queued questions."""
         try:
             with chooser.open(cluster_id) as console:
                 self.host = console.host

@@ -1,7 +1,11 @@
-"""Test keys that check replication: create a key, wait until every replica lists it, destroy it.
+"""Tests replication for `sync canary`: creates a key, waits until every HSM has it, and destroys it.
 
-Each key is journaled before it is created. Only a journaled key is destroyed: exactly one object with its label and id,
-read again just before. If a run is interrupted or killed, the next run there destroys its keys.
+Such a test key is called a canary. A replica is anything whose keys can be read separately: a PKCS#11 token or an HSM
+of the lab. If one token stands for a whole cluster, cloudhsm-cli is asked whether every HSM has the key.
+
+No other key must ever be destroyed. So each test key is written to the journal, hsmctl's audit trail, before it is
+created. Only a journaled key is destroyed, and only if a search just before finds exactly one object with its label and
+id. If a run is interrupted or killed, the next run on the same cluster or token destroys its keys.
 """
 
 from __future__ import annotations
@@ -30,9 +34,11 @@ LABEL = "hsmctl-canary-"
 _SHORTEST_CLEANUP_SECONDS = 30.0
 """The time for destroying a test key on all replicas, even with a shorter --timeout."""
 _POLL_SECONDS = 0.2
-_SEEN_BY_ALL = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE)
+_VISIBLE_TO_ALL_USERS = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE)
 _INTENDED = "canary-intended"
+"""The kind of the journal record that is written before a test key is created."""
 _GONE = "canary-gone"
+"""The kind of the journal record that is written once no replica lists the test key any more."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,15 +47,17 @@ class Canary:
 
     label: str
     made_on: str
+    """The name of the HSM or token on which the key was created."""
     seconds: float | None
-    """Until every HSM or token had it; None if that did not happen in time, or is unknown."""
+    """The time until every HSM or token had the key; None if that did not happen in time, or is unknown."""
     missing_on: tuple[str, ...]
+    """The HSMs or tokens that still lacked the key at the end of the wait."""
     coverage: Coverage | None = None
-    """For a cluster that PKCS#11 shows as one token: whether every HSM had it."""
+    """Whether every HSM had the key, according to cloudhsm-cli; only for a cluster that is one token."""
 
     @property
     def late(self) -> bool:
-        """Whether an HSM or token did not have it in time."""
+        """Whether an HSM or token did not get the key in time."""
         return bool(self.missing_on) or (self.coverage is not None and self.coverage.everywhere is False)
 
 
@@ -87,8 +95,8 @@ class Canaries(Service):
             )
         self._check_user(ready[0])
         cleared = tuple(self._destroy_leftovers(ready))
-        makers = [ready[number % len(ready)] for number in range(min(count, MAX_KEYS))]
-        canaries = tuple([self._test_key(maker, ready, seconds) for maker in makers])
+        origins = [ready[number % len(ready)] for number in range(min(count, MAX_KEYS))]
+        canaries = tuple([self._test_key(origin, ready, seconds) for origin in origins])
         leftovers = tuple(identity.label.decode() for identity in self._leftovers(ready))
         joining = tuple(replica.name for replica in replicas if replica.absent)
         return CanaryRun(canaries=canaries, cleared=cleared, left=leftovers, joining=joining)
@@ -99,7 +107,7 @@ class Canaries(Service):
             return
         with self.connection.tokens.open(replica, self.connection.login(replica), end_of_limit(self.clock)) as token:
             inventory = token.inventory()
-        identities = (key.identity for key in inventory.keys if key.identity.object_class not in _SEEN_BY_ALL)
+        identities = (key.identity for key in inventory.keys if key.identity.object_class not in _VISIBLE_TO_ALL_USERS)
         other_objects = sum(not identity.label.startswith(LABEL.encode()) for identity in identities)
         if other_objects:
             raise Denied(
@@ -108,35 +116,44 @@ class Canaries(Service):
                 "create a crypto user that is used only for sync canary, and give --crypto-user NAME",
             )
 
-    def _test_key(self, maker: Replica, replicas: Sequence[Replica], seconds: float) -> Canary:
-        """Create one test key, wait for its replication and destroy it."""
+    def _test_key(self, origin: Replica, replicas: Sequence[Replica], seconds: float) -> Canary:
+        """Create one test key on `origin`, wait up to `seconds` for its replication, and destroy it."""
         identity = Identity(ObjectClass.SECRET, secrets.token_bytes(8), f"{LABEL}{secrets.token_hex(8)}".encode())
         spec = KeySpec(kind=KeyKind.AES, size="256", label=identity.label, key_id=identity.key_id)
-        login = self.connection.login(maker)
+        login = self.connection.login(origin)
         began = self.clock.monotonic()
-        where = {"on": maker.name, "place": maker.cluster_id or maker.name, "crypto_user": login.user.lower()}
-        self.journal.append(_INTENDED, {"label": identity.label.hex(), "id": identity.key_id.hex(), **where})
+        location = {"on": origin.name, "place": origin.cluster_id or origin.name, "crypto_user": login.user.lower()}
+        self.journal.append(_INTENDED, {"label": identity.label.hex(), "id": identity.key_id.hex(), **location})
         try:
-            with self.connection.tokens.open(maker, login, began + seconds) as token:
+            with self.connection.tokens.open(origin, login, began + seconds) as token:
                 token.generate(spec)
             copied_by = min(began + seconds, self.clock.monotonic() + patience())
-            missing = self._missing(identity, replicas, copied_by, began + seconds)
+            missing_on = self._wait_for_copies(identity, replicas, copied_by, began + seconds)
             coverage = None
-            took = None
-            if not missing:
+            seconds_taken = None
+            if not missing_on:
                 coverage = self.use(KeyCoverage).wait(replicas, [identity], copied_by)
                 if coverage is None or coverage.everywhere:
-                    took = self.clock.monotonic() - began
+                    seconds_taken = self.clock.monotonic() - began
         finally:
             self._destroy(identity, replicas)
         return Canary(
-            label=identity.label.decode(), made_on=maker.name, seconds=took, missing_on=missing, coverage=coverage
+            label=identity.label.decode(),
+            made_on=origin.name,
+            seconds=seconds_taken,
+            missing_on=missing_on,
+            coverage=coverage,
         )
 
-    def _missing(
+    def _wait_for_copies(
         self, identity: Identity, replicas: Sequence[Replica], copied_by: float, deadline: float
     ) -> tuple[str, ...]:
-        """Return the replicas that lack the key at `copied_by`; a search is waited for until the `deadline`."""
+        """Poll until every replica lists the key, and return the names of those that still lack it.
+
+        Args:
+            copied_by: The monotonic time after which no further search starts.
+            deadline: The monotonic time until which a running search is awaited.
+        """
         while True:
             seconds = max(0.5, deadline - self.clock.monotonic())
             holders = {
@@ -150,13 +167,13 @@ class Canaries(Service):
             self.clock.sleep(_POLL_SECONDS)
 
     def _destroy_leftovers(self, replicas: Sequence[Replica]) -> Iterator[str]:
-        """Destroy the test keys of earlier runs; yields their labels."""
+        """Destroy the test keys of earlier runs, and yield their labels."""
         for identity in self._leftovers(replicas):
             if self._destroy(identity, replicas):
                 yield identity.label.decode()
 
     def _leftovers(self, replicas: Sequence[Replica]) -> list[Identity]:
-        """The journaled test keys that may still exist on these replicas, oldest first."""
+        """Return the journaled test keys that may still exist on these replicas, oldest first."""
         # Older records have no place and no user. Another user does not see the key, and would call it gone.
         users = {None, *(self.connection.login(replica).user.lower() for replica in replicas)}
         places = {None, *(replica.cluster_id or replica.name for replica in replicas)}
@@ -167,7 +184,7 @@ class Canaries(Service):
         ]
 
     def _destroy(self, identity: Identity, replicas: Sequence[Replica]) -> bool:
-        """Destroy the test key on every replica that lists it. Returns whether it existed and is now gone."""
+        """Destroy the test key on every replica that lists it. Return whether it existed and is now gone."""
         gone = True
         existed = False
         end = self.clock.monotonic() + max(_SHORTEST_CLEANUP_SECONDS, seconds_left())
@@ -175,7 +192,7 @@ class Canaries(Service):
             try:
                 halfway = (self.clock.monotonic() + end) / 2  # one that hangs leaves time for the others
                 with self.connection.tokens.open(replica, self.connection.login(replica), halfway) as token:
-                    for key in _find_only(identity, KeySearch.on(token)):
+                    for key in _find_if_unique(identity, KeySearch.on(token)):
                         existed = True
                         token.objects.destroy(key)
             except HsmctlError:
@@ -189,11 +206,11 @@ class Canaries(Service):
         return gone and existed
 
     def _search(self, replicas: Sequence[Replica], identity: Identity, seconds: float) -> Iterator[Reading]:
-        return self.use(ReplicaChecks).search(replicas, partial(_find_only, identity), seconds=seconds)
+        return self.use(ReplicaChecks).search(replicas, partial(_find_if_unique, identity), seconds=seconds)
 
 
-def _find_only(identity: Identity, search: KeySearch) -> list[Key]:
-    """The object with this identity, if there is exactly one."""
+def _find_if_unique(identity: Identity, search: KeySearch) -> list[Key]:
+    """Return the object with this class, id and label, or nothing unless there is exactly one."""
     keys = search.find_identities([identity])
     return keys if len(keys) == 1 else []
 

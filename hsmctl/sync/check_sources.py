@@ -1,6 +1,11 @@
-"""What a sync check reads: the cluster's own evidence, HSMs or tokens one by one, or both.
+"""Decides what a sync check reads, from its options and the context's settings. `checks.py` does the reading.
 
-To PKCS#11 a whole cluster is one token, so a token says nothing about single HSMs and never replaces the evidence.
+There are two kinds of source. Evidence is what others report about a cluster, in three levels: `control` (CloudWatch's
+counts), `host` (users and policies from cloudhsm-cli on a client host) and `login` (also the keys of crypto users).
+Replicas are tokens or single HSMs, whose keys are read directly and compared.
+
+To PKCS#11 a whole cluster is one token, so reading that token says nothing about single HSMs and is no substitute for
+the evidence. The lab is hsmctl's emulator, whose HSMs can be read as separate tokens.
 """
 
 from __future__ import annotations
@@ -16,7 +21,7 @@ from hsmctl.sync.rules.request import EACH_HSM, LAB_NODE, SyncRequest
 from hsmctl.sync.rules.required_keys import RequiredUsers
 from hsmctl.token.replicas import cluster_tokens
 
-_LEAVE_OUT = "leave out --replica, --deep, --require, --min-copies and the baseline options"
+_OMIT_COMPARISON_OPTIONS = "leave out --replica, --deep, --require, --min-copies and the baseline options"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,31 +29,37 @@ class Sources:
     """What one check reads."""
 
     levels: frozenset[EvidenceLevel] = frozenset()
-    """The evidence of the cluster; none if only replicas are compared."""
+    """The levels of evidence to read; empty if only replicas are compared."""
     each_hsm: bool = False
     """Whether the HSMs are read one by one through a client host; the evidence is read only if that fails."""
     compares: bool = False
     """Whether HSMs or tokens are compared over PKCS#11."""
     all_tokens: bool = False
-    """Whether those are all tokens of the context."""
+    """Whether the comparison covers all tokens of the context, instead of the named ones or the cluster's."""
 
 
 def choose_sources(context: Context, request: SyncRequest, cluster_id: str | None) -> Sources:
-    """Return the sources of a check. A lab is checked as a real cluster is, unless its HSMs are asked for.
+    """Return the sources of a check. The lab is checked like a real cluster, unless its HSMs are requested.
 
-    Raises:
-        UsageError: the options do not fit together.
+    Raises UsageError if the options do not fit together.
+
+    Args:
+        cluster_id: The cluster that the operator named; None if none was named.
     """
     via = request.via
     if via == EACH_HSM:
         if request.reads_tokens:
-            raise UsageError("--via each-hsm", "it only compares the key listings of one cluster", _LEAVE_OUT)
+            raise UsageError(
+                "--via each-hsm", "it only compares the key listings of one cluster", _OMIT_COMPARISON_OPTIONS
+            )
         return Sources(levels=frozenset(EvidenceLevel), each_hsm=True)
     if via == LAB_NODE and not context.conveniences.hsms_are_tokens:
         raise UsageError("--via lab-node", "only the lab's HSMs can be read individually", "--via login")
     if via and via != LAB_NODE:
         if request.reads_tokens:
-            raise UsageError(f"--via {via}", "the HSMs of a real cluster cannot be read individually", _LEAVE_OUT)
+            raise UsageError(
+                f"--via {via}", "the HSMs of a real cluster cannot be read individually", _OMIT_COMPARISON_OPTIONS
+            )
         all_levels = list(EvidenceLevel)
         return Sources(levels=frozenset(all_levels[: all_levels.index(EvidenceLevel(via)) + 1]))
     has_several_tokens = _compares_tokens(context, cluster_id)
@@ -63,7 +74,10 @@ def choose_sources(context: Context, request: SyncRequest, cluster_id: str | Non
 
 
 def has_evidence(context: Context, cluster_id: str | None) -> bool:
-    """Return whether the context has a cluster to ask. Client hosts may also be there only for tokens outside AWS."""
+    """Return whether the context refers to a CloudHSM cluster, about which evidence can be collected.
+
+    A client host alone does not imply one: it may be there only to reach tokens outside AWS.
+    """
     has_token = bool(cluster_tokens(context, cluster_id) if cluster_id else context.tokens)
     if not (has_token or context.conveniences.hsms_are_tokens):
         return True
@@ -77,14 +91,17 @@ def has_evidence(context: Context, cluster_id: str | None) -> bool:
 
 
 def plain_levels(context: Context) -> frozenset[EvidenceLevel]:
-    """Return the evidence that is read unless an option chooses it; only AWS's counts, if nothing leads to the HSMs."""
+    """Return the levels of evidence that are read if no option chooses them.
+
+    These are all levels if a client host or a token reaches the HSMs, and otherwise only CloudWatch's counts.
+    """
     if has_client_host(context) or context.conveniences.hsms_are_tokens or any(map(is_cluster_token, context.tokens)):
         return frozenset(EvidenceLevel)
     return frozenset({EvidenceLevel.CONTROL})
 
 
 def is_only_counted(context: Context) -> bool:
-    """Return whether nothing leads to the HSMs of a cluster, and its settings accept that."""
+    """Return whether nothing reaches the cluster's HSMs, and the setting `count_only` accepts that."""
     return context.count_only and EvidenceLevel.HOST not in plain_levels(context)
 
 
@@ -96,5 +113,5 @@ def _compares_tokens(context: Context, cluster_id: str | None) -> bool:
 
 
 def required_users(context: Context) -> RequiredUsers:
-    """Return whose keys the settings of one cluster want listed."""
+    """Return which crypto users must list their keys, and which need not, by one cluster's settings."""
     return RequiredUsers.of(context.checked_users, (*context.count_only_users, *context.retired_users))

@@ -1,6 +1,12 @@
-"""The one way into a sync check: it chooses the sources, runs them, joins their results, and remembers the outcome.
+"""The entry point of a sync check, which finds out whether all HSMs hold the same keys.
 
-Commands and screens build a `SyncRequest`, call `SyncChecks.check` and show what it returns.
+Commands and screens build a `SyncRequest`, call `SyncChecks.check` and show what it returns. The service chooses the
+sources, reads them and joins their results. A real cluster is judged by evidence: CloudWatch's counts and
+cloudhsm-cli's reports, which give an `EvidenceResult`. Replicas, that is tokens or single HSMs, are read directly and
+compared, which gives a `ComparisonResult`.
+
+Each check is stored twice: as an `Observation` of what it could see and what was wrong, which `status` and the guards
+of a removal use, and as a line of `sync history`. A `Memory` holds a cluster's earlier observations.
 """
 
 from __future__ import annotations
@@ -55,21 +61,21 @@ from hsmctl.token.rules.replica import Reading, Replica
 
 _logger = logging.getLogger(__name__)
 _PART_FOR_HSMS = 2 / 3
-"""The part of the time limit for reading single HSMs; the rest is for the evidence, should that fail."""
+"""The share of the time limit for `--via each-hsm`; the rest is kept for the fallback to the evidence."""
 
 Progress = tuple[Replica, ...] | Reading | Report
 """What a comparison reports while it runs: its replicas, the first reading of each, and then its report."""
 
 
 class Target(Protocol):
-    """What a check is about. The service looks it up within the time limit."""
+    """The cluster or tokens to check. They are looked up lazily, so that the lookup counts towards the time limit."""
 
     @property
     def cluster_id(self) -> str | None:
-        """Return the cluster that was named."""
+        """The id of the cluster that was named; None if none was."""
 
     def cluster(self) -> Cluster:
-        """Return the one cluster that is meant."""
+        """Return the cluster whose evidence is to be read."""
 
     def clusters(self) -> Sequence[Cluster]:
         """Return the clusters behind the tokens that are compared."""
@@ -80,7 +86,7 @@ class Target(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class KnownTarget:
-    """A cluster that was read already, or the tokens of the context."""
+    """A target whose cluster AWS has described already; without a cluster, the tokens of the context."""
 
     connection: Connection
     known_cluster: Cluster | None
@@ -116,11 +122,12 @@ class SyncChecks(Service):
     def check(
         self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object] = lambda _: None
     ) -> SyncResult:
-        """Check the target as the request asks.
+        """Check the target: by its evidence, by comparing its HSMs or tokens, or both, as the request asks.
 
-        Raises:
-            UsageError: the options do not fit together, or not the context.
-            HsmctlError: no source answered.
+        Raises UsageError if the options do not fit each other or the context, and HsmctlError if no source answered.
+
+        Args:
+            on_progress: Called as a comparison proceeds; a check by evidence does not call it.
         """
         sources = choose_sources(self.context, request, target.cluster_id)
         if sources.each_hsm:
@@ -131,21 +138,21 @@ class SyncChecks(Service):
         requirements = request.requirements
         replicas = [reading.replica for reading in result.report.readings]
         if requirements.listed_keys:  # evidence that follows lists the keys of its clusters itself
-            result = self._with_listed_keys(result, () if sources.levels else replicas)
+            result = self._require_listed_keys(result, () if sources.levels else replicas)
         if sources.levels:
             listed_keys = Requirements(listed_keys=requirements.listed_keys)
-            result = self._with_clusters(
+            result = self._add_cluster_evidence(
                 result, target.clusters, replace(request, requirements=listed_keys), sources.levels
             )
         elif tokens := tokens_to_count(replicas, requirements.copies):
-            result = self._with_hsms_counted(result, tokens, request)
+            result = self._add_hsm_counts(result, tokens, request)
         return with_requirements(result, requirements)
 
     def compare(
         self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object] = lambda _: None
     ) -> ComparisonResult:
-        """Compare HSMs or tokens over PKCS#11. Time at a password prompt does not count."""
-        deadline = self._end(request)
+        """Compare HSMs or tokens over PKCS#11, and store the outcome. Time at a password prompt does not count."""
+        deadline = self._end_time(request)
         sources = choose_sources(self.context, request, target.cluster_id)
         replicas = within(
             lambda: target.replicas(request.names, all_tokens=sources.all_tokens),
@@ -173,11 +180,9 @@ class SyncChecks(Service):
         return result
 
     def nonce(self, request: SyncRequest) -> bytes | None:
-        """Return the random number that the keys use in a deep check; None for any other.
+        """Return the random number that each key signs or encrypts in a `--deep` check; None without `--deep`.
 
-        Raises:
-            Denied: the context allows no key to be used.
-            UsageError: --yes is missing outside the lab.
+        Raises Denied if the context allows no key to be used, and UsageError if --yes is missing outside the lab.
         """
         if not request.deep:
             return None
@@ -201,9 +206,16 @@ class SyncChecks(Service):
         may_prompt: bool = True,
         absent_users: Collection[str] = (),
     ) -> CoverageReport:
-        """Check a cluster by these levels of evidence. It also reports the keys and users that have vanished.
+        """Check a cluster by these levels of evidence, and store the outcome.
 
-        `deadline` is a monotonic time. The context may name `absent_users`, which the cluster is known to lack.
+        The report includes keys and users that an earlier check reported and that no HSM lists any more. A cluster that
+        is parked, so has no HSM on purpose, is reported as such and not read.
+
+        Args:
+            host: The client host to use; None for the first that serves the cluster.
+            deadline: The monotonic time by which the evidence must be read.
+            absent_users: Crypto users whom the context may name but the cluster is known to lack. Their errors are
+                ignored.
         """
         checks = self.use(EvidenceChecks)
         began = self.clock.now()
@@ -214,7 +226,7 @@ class SyncChecks(Service):
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
         self._remember(cluster.cluster_id, memory, report.observation, *report.certificate_notes)
         report = checks.with_steps(cluster, report, memory)
-        self._record(past_evidence(report, report.observation.at if report.observation else began), frozenset())
+        self._add_to_history(past_evidence(report, report.observation.at if report.observation else began), frozenset())
         if report.evidence.keys is not None:
             store_key_names(self.connection.settings, cluster.cluster_id, (key.label for key in report.evidence.keys))
         return report
@@ -222,10 +234,10 @@ class SyncChecks(Service):
     def read_each_hsm(
         self, cluster: Cluster, host: str | None = None, *, seconds: float, may_prompt: bool = False
     ) -> ComparisonResult:
-        """Compare the HSMs of a real cluster through a client host.
+        """Read each HSM of a real cluster separately through a client host, and compare their keys.
 
-        Raises:
-            HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
+        Raises HsmctlError if an HSM was not read, or the listings cannot be trusted. That says nothing about any key.
+        The failure is stored, so that the next steps do not suggest the same reading again.
         """
         if may_prompt:
             self.use(KeyListings).ask_passwords(cluster.cluster_id)
@@ -244,13 +256,14 @@ class SyncChecks(Service):
         return result
 
     def _parking(self, cluster: Cluster, deadline: float | None) -> Parking | None:
+        """Return how the cluster was parked, if all its HSMs were deleted on purpose; else None."""
         if cluster.active_hsms:
             return None
         return within(lambda: self.use(ParkedClusters).parking(cluster), "AWS", clock=self.clock, deadline=deadline)
 
     def _check_evidence(self, target: Target, request: SyncRequest, levels: frozenset[EvidenceLevel]) -> EvidenceResult:
         """Check a cluster by its evidence. Without --timeout it runs on this thread, where a password can be typed."""
-        deadline = self._deadline(request)
+        deadline = self._evidence_deadline(request)
         if deadline is None:
             with alarm(seconds_left(), time_limit_error):
                 return self._cluster_result(target.cluster(), levels, request.client, request.requirements, None)
@@ -259,7 +272,7 @@ class SyncChecks(Service):
 
     def _check_each_hsm(self, target: Target, request: SyncRequest, sources: Sources) -> SyncResult:
         """Compare the HSMs one by one; if that fails, check the evidence of the whole cluster."""
-        deadline = self._end(request)
+        deadline = self._end_time(request)
         cluster = within(target.cluster, "the cluster", clock=self.clock, deadline=deadline)
         if self._parking(cluster, deadline):
             return self._check_evidence(target, request, sources.levels)
@@ -269,10 +282,11 @@ class SyncChecks(Service):
         except HsmctlError as error:
             return replace(self._check_evidence(target, request, sources.levels), not_read=error)
         if request.requirements.listed_keys:
-            result = self._with_listed_keys(result, [reading.replica for reading in result.report.readings])
+            result = self._require_listed_keys(result, [reading.replica for reading in result.report.readings])
         return with_requirements(result, request.requirements)
 
-    def _with_listed_keys(self, result: ComparisonResult, replicas: Sequence[Replica]) -> ComparisonResult:
+    def _require_listed_keys(self, result: ComparisonResult, replicas: Sequence[Replica]) -> ComparisonResult:
+        """Apply `--require-keys` to a comparison, for the clusters to which these replicas belong."""
         cluster_ids = dict.fromkeys(replica.cluster_id for replica in replicas if replica.cluster_id)
         required = {cluster_id: self._required_users(cluster_id) for cluster_id in cluster_ids}
         return with_listed_keys(result, required)
@@ -290,12 +304,12 @@ class SyncChecks(Service):
             if not self.connection.host_names(token.cluster_id):
                 raise UsageError("--min-copies cannot count HSMs", f"{why}, and no client host serves it", ADD_CLIENT)
 
-    def _with_hsms_counted(
+    def _add_hsm_counts(
         self, result: ComparisonResult, tokens: Sequence[Replica], request: SyncRequest
     ) -> ComparisonResult:
         """Add the evidence that shows on how many HSMs the keys of these tokens are."""
         cluster_ids = dict.fromkeys(token.cluster_id for token in tokens)
-        result = self._with_clusters(
+        result = self._add_cluster_evidence(
             result,
             lambda: [self.account.anywhere(cluster_id) for cluster_id in cluster_ids],
             replace(request, requirements=Requirements()),
@@ -306,7 +320,7 @@ class SyncChecks(Service):
             raise UsageError("--min-copies cannot count HSMs", why, ADD_CRYPTO_USER)
         return result
 
-    def _with_clusters(
+    def _add_cluster_evidence(
         self,
         result: ComparisonResult,
         find_clusters: Callable[[], Sequence[Cluster]],
@@ -314,7 +328,7 @@ class SyncChecks(Service):
         levels: frozenset[EvidenceLevel],
     ) -> ComparisonResult:
         """Add the evidence of the clusters behind the tokens, as far as it can be read."""
-        deadline = self._deadline(request)
+        deadline = self._evidence_deadline(request)
         clusters = []
         try:
             for cluster in within(find_clusters, "AWS", clock=self.clock, deadline=deadline):
@@ -332,6 +346,7 @@ class SyncChecks(Service):
         requirements: Requirements,
         deadline: float | None,
     ) -> EvidenceResult:
+        """Check one cluster by its evidence, and apply the requirements and the setting `count_only`."""
         context = self.connection.context_of(cluster)
         required = self._required_users(cluster.cluster_id)
         if is_only_counted(context) and not host:
@@ -344,20 +359,24 @@ class SyncChecks(Service):
             result = replace(result, report=offer_counting(result.report, section))
         return result
 
-    def _end(self, request: SyncRequest) -> float:
+    def _end_time(self, request: SyncRequest) -> float:
         """Return the monotonic time at which a check that begins now must end."""
         if request.seconds is None:
             return end_of_limit(self.clock)
         return self.clock.monotonic() + request.seconds
 
-    def _deadline(self, request: SyncRequest) -> float | None:
-        """Return the monotonic time by which the evidence must be read; None if an alarm ends the check instead."""
+    def _evidence_deadline(self, request: SyncRequest) -> float | None:
+        """Return the monotonic time by which the evidence must be read.
+
+        Return None for a foreground check without --timeout. It runs on the calling thread, where a password can be
+        typed, and an alarm signal ends it instead.
+        """
         if request.seconds is None and current_limit().typed is None and not request.in_background:
             return None
-        return self._end(request)
+        return self._end_time(request)
 
     def _remember_comparison(self, result: ComparisonResult, memory: Memory) -> None:
-        """Store the joined verdict, unless no replica was read."""
+        """Store a comparison with the result's final verdict, unless no replica could be read."""
         report = result.report
         if len(report.unreadable) == len(report.readings):
             return
@@ -367,14 +386,14 @@ class SyncChecks(Service):
             observation = replace(report.observation, verdict=result.verdict, says=result.says)
             self._remember(only_cluster(reading.replica for reading in report.readings), memory, observation)
         check = replace(past_comparison(report, now), verdict=result.verdict, says=result.says, exit=result.exit_code)
-        self._record(check, frozenset(row.identity for row in report.rows))
+        self._add_to_history(check, frozenset(row.identity for row in report.rows))
 
     def _remember(self, cluster_id: str, memory: Memory, observation: Observation | None, *notes: Observation) -> None:
-        """Store what was seen, for `status`, metrics and the guards."""
+        """Store an observation and its notes on certificates, for `status`, metrics and the guards."""
         if observation:
             remember(self.connection.history, cluster_id, memory, [observation, *notes])
 
-    def _record(self, check: PastCheck, keys: frozenset[Identity]) -> None:
+    def _add_to_history(self, check: PastCheck, keys: frozenset[Identity]) -> None:
         """Add a check to `sync history`."""
         try:
             self.connection.history.record(check, keys)

@@ -1,4 +1,9 @@
-"""Closes a problem by an operator's decision."""
+"""Closes a stored problem because the operator says that it no longer matters, for `sync dismiss`.
+
+A problem that a check has found stays open until a later check sees it fixed, which never happens for a key that was
+lost or deleted unnoticed. Problems are derived from stored observations of the cluster, so a dismissal is stored as one
+more observation, which marks them as dismissed. Warnings about expiring certificates are dismissed here too.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +25,10 @@ from hsmctl.sync.holds import check_reason
 
 
 class Dismissals(Service):
-    """The journal records each dismissal. A later look that finds the problem reports it again.
+    """Dismisses problems, and records each dismissal with its reason in the journal.
 
-    A certificate stays dismissed, because reading it again tells nothing new.
+    A later check that finds the problem reports it again. A certificate stays dismissed, because reading it again tells
+    nothing new.
     """
 
     def dismiss(self, cluster: Cluster, name: str, reason: str) -> tuple[str, ...]:
@@ -39,18 +45,20 @@ class Dismissals(Service):
         now = self.clock.now()
         memory = recall(self.connection.history, cluster_id, now)
         findings = [problem.finding for problem in open_problems(memory.observations, cluster, now)]
-        dismissed = [finding for finding in findings if name in _names(finding)]
+        dismissed = [finding for finding in findings if name in _dismissal_names(finding)]
         sentences = tuple(dict.fromkeys(finding.says for finding in dismissed))
         readings = certificate_readings(memory.observations)
-        certificates = self._dismissible(readings.values(), name, by_label=not dismissed)
-        sentences += tuple(f"{listed.title}, valid until {listed.expires:%Y-%m-%d}" for listed in certificates)
+        certificates = self._dismissible_certificates(readings.values(), name, by_label=not dismissed)
+        sentences += tuple(
+            f"{certificate.title}, valid until {certificate.expires:%Y-%m-%d}" for certificate in certificates
+        )
         if not sentences:
-            due = (
+            expiring = (
                 certificate for certificate in list_certificates(readings.values(), now) if certificate.needs_renewal
             )
-            open_names = {brief(_names(finding)[0]) for finding in findings}
+            open_names = {brief(_dismissal_names(finding)[0]) for finding in findings}
             open_names.update(
-                brief(certificate.name) for certificate in due if certificate.kind is CertificateKind.STORED
+                brief(certificate.name) for certificate in expiring if certificate.kind is CertificateKind.STORED
             )
             what = f"{cluster_id} has no stored problem named {brief(name)}"
             why = f"stored problems: {some(sorted(open_names)) or 'none'}"
@@ -69,12 +77,16 @@ class Dismissals(Service):
         store(self.connection.history, cluster_id, [*notes, observation])
         return sentences
 
-    def _dismissible(
+    def _dismissible_certificates(
         self, readings: Iterable[CertificateReading], name: str, *, by_label: bool
     ) -> list[ListedCertificate]:
-        """Return the certificates that a name means: a stored one that is due, or those of a host that is gone.
+        """Return the certificates that `name` refers to and that may be dismissed.
 
-        `by_label` is false if a key's problem has this name; the certificate then answers only to its fingerprint.
+        These are a certificate in the cluster's storage that needs renewal, and the certificates of a client host that
+        the context no longer has.
+
+        Args:
+            by_label: False if a key's problem has this name. A stored certificate then matches only by its fingerprint.
         """
         present_hosts = {LOCAL, *(entry.name for entry in self.context.clients)}
         named = []
@@ -88,7 +100,8 @@ class Dismissals(Service):
         return named
 
 
-def _names(finding: Finding) -> list[str]:
+def _dismissal_names(finding: Finding) -> list[str]:
+    """Return the names by which the operator can dismiss a finding; the first is the one to show."""
     if finding.subject.topic is Topic.LOGIN:
         return [finding.subject.name]
     if finding.subject.topic is Topic.CHECK or not finding.name:

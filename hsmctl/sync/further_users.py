@@ -1,4 +1,9 @@
-"""The other crypto users of the clusters in a comparison over PKCS#11, where each login shows only its user's keys."""
+"""Chooses the additional crypto users as whom a comparison over PKCS#11 reads a cluster.
+
+A login shows only that user's keys. So `replica_check.py` reads each replica (a token or a single HSM) as its own user,
+the one configured for it, and then as these further users. PKCS#11 cannot list users, so they come from cloudhsm-cli on
+a client host, or else from the settings. The resulting `KeyScope` says whose keys the comparison covers.
+"""
 
 from __future__ import annotations
 
@@ -25,13 +30,19 @@ _PART_FOR_USERS = 1 / 3
 
 
 class FurtherUsers:
-    """Serves one comparison. Its replicas are read as the same users, or a key would seem to be missing.
+    """Tracks the further users of one comparison, and which of them failed. Its threads share it.
 
-    A token outside a cluster has a single user, so it is compared with only one user of a cluster.
+    All replicas must be compared as the same users: if `billing` can log in to one cluster but not to the other, its
+    keys would seem to be missing there. So such a user is left out everywhere. A token outside a cluster has a single
+    user, so a comparison with such a token uses no further users.
     """
 
     def __init__(self, connection: Connection, replicas: Sequence[Replica], own_logins: Mapping[str, Login]) -> None:
-        """Prepare the logins, and ask now for the passwords that are not stored."""
+        """Prepare the logins, and ask now for the passwords that are not stored.
+
+        Args:
+            own_logins: The configured login of each replica, by replica name.
+        """
         self._connection = connection
         self._listings = connection.use(KeyListings)
         self._reads_others = all(replica.cluster_id for replica in replicas)
@@ -41,20 +52,24 @@ class FurtherUsers:
         self._failure_lock = threading.Lock()
         self._logins: dict[str, ListingLogins] = {}
         self._has_user_list: set[str] = set()
-        self._named_logins = {cluster_id: self._read_named(cluster_id) for cluster_id in self._locks}
+        self._named_logins = {cluster_id: self._read_configured_logins(cluster_id) for cluster_id in self._locks}
 
     def read_ahead(self, deadline: float) -> None:
-        """Start to read the users of real clusters; a single HSM says itself whether it has keys of others."""
+        """Start to list the users of real clusters in the background.
+
+        Single HSMs are skipped: they report their total of objects, which shows whether further users are needed at
+        all.
+        """
         cluster_ids = list({replica.cluster_id for replica in self._replicas if not replica.is_single_hsm})
         FanOut(cluster_ids, lambda cluster_id: self._logins_of(cluster_id, deadline), self._connection.clock)
 
     def logins(self, replica: Replica, inventory: Inventory, deadline: float) -> Sequence[Login]:
-        """Return the users who can show more of a replica than this inventory by its own user."""
+        """Return the logins that may show more keys than `inventory`, which the replica's own user has read."""
         cluster_id = replica.cluster_id
         if not cluster_id:
             return ()
         sees_all = inventory.total == key_count(replica, inventory)
-        if sees_all and not self._named_others(cluster_id):
+        if sees_all and not self._configured_further_users(cluster_id):
             return ()
         logins = self._logins_of(cluster_id, deadline)
         return [login for login in logins.logins if login.user.lower() not in logins.left_out.errors]
@@ -67,12 +82,16 @@ class FurtherUsers:
                 self._logins[replica.cluster_id] = replace(logins, left_out=logins.left_out.with_error(user, error))
 
     def comparable(self, readings: Sequence[Reading]) -> list[Reading]:
-        """Return the readings without the users that one of the clusters has and did not list."""
-        left_out = self._left_out()
+        """Return the readings without the keys of users who could not be listed on every cluster that has them."""
+        left_out = self._users_to_leave_out()
         return [without_users(reading, left_out) for reading in readings]
 
     def key_scopes(self, readings: Sequence[Reading]) -> Mapping[str, KeyScope]:
-        """Return what comparable readings cover of each cluster of which a replica was read."""
+        """Return whose keys the readings cover, by the id of each cluster of which a replica was read.
+
+        Args:
+            readings: The result of `restrict_to_common_users`.
+        """
         scopes = {}
         for cluster_id in self._locks:
             inventories = [
@@ -92,6 +111,7 @@ class FurtherUsers:
         return tuple(sentences)
 
     def _key_scope(self, cluster_id: str, inventories: Sequence[tuple[Replica, Inventory]]) -> KeyScope:
+        """Return whose keys of one cluster were compared, and why those of the other users were not."""
         listed_keys = max(key_count(replica, inventory) for replica, inventory in inventories)
         listed_by = list(dict.fromkeys(user for _, inventory in inventories for user in inventory.users))
         logins = self._logins.get(cluster_id, ListingLogins((), ClusterKeyListing()))
@@ -101,33 +121,40 @@ class FurtherUsers:
             return KeyScope.of(listed_keys, listed_by, None, counted_keys)
         why = "another side of the comparison did not list this user's keys"
         left_out = logins.left_out
-        for user in {login.user.lower() for login in logins.logins} - {other.user for other in left_out.unlisted}:
+        for user in {login.user.lower() for login in logins.logins} - {
+            unlisted_user.user for unlisted_user in left_out.unlisted
+        }:
             left_out = left_out.with_unlisted(UnlistedUser(user=user, reason=UnlistedReason.NOT_ASKED, why=why))
-        others = [other for other in left_out.unlisted if other.user not in listed_by]
-        if not others and max(totals, default=0) > listed_keys:  # an HSM's own total is never outdated
+        unlisted_users = [unlisted_user for unlisted_user in left_out.unlisted if unlisted_user.user not in listed_by]
+        if not unlisted_users and max(totals, default=0) > listed_keys:  # an HSM's own total is never outdated
             return KeyScope.of(listed_keys, listed_by, None, counted_keys)
-        return KeyScope.of(listed_keys, listed_by, others, counted_keys)
+        return KeyScope.of(listed_keys, listed_by, unlisted_users, counted_keys)
 
-    def _left_out(self) -> set[str]:
+    def _users_to_leave_out(self) -> set[str]:
         """Return the users that a cluster has, or may have, and did not list."""
         all_logins = dict(self._logins)
-        asked = {login.user.lower() for logins in all_logins.values() for login in logins.logins}
+        attempted_users = {login.user.lower() for logins in all_logins.values() for login in logins.logins}
         users: set[str] = set()
         for cluster_id, logins in all_logins.items():
-            unlisted = {other.user for other in logins.left_out.unlisted}
+            unlisted = {unlisted_user.user for unlisted_user in logins.left_out.unlisted}
             if cluster_id not in self._has_user_list:
-                unlisted |= asked - {login.user.lower() for login in logins.logins}
-            users |= unlisted - self._users_of(cluster_id)
+                unlisted |= attempted_users - {login.user.lower() for login in logins.logins}
+            users |= unlisted - self._own_users_of(cluster_id)
         return users
 
     def _logins_of(self, cluster_id: str, deadline: float) -> ListingLogins:
-        """Choose a cluster's logins once. Without its list of users, only those that the settings name log in."""
+        """Return a cluster's further logins, which are chosen on the first call.
+
+        If the cluster's users cannot be listed, only the users that the settings name log in.
+        """
         with self._locks[cluster_id]:
             if cluster_id not in self._logins:
                 clock = self._connection.clock
                 until = clock.monotonic() + (deadline - clock.monotonic()) * _PART_FOR_USERS
                 try:
-                    logins = within(lambda: self._choose(cluster_id, until), "user list", clock=clock, deadline=until)
+                    logins = within(
+                        lambda: self._choose_logins(cluster_id, until), "user list", clock=clock, deadline=until
+                    )
                     self._has_user_list.add(cluster_id)
                 except HsmctlError as error:
                     _logger.info("the users of %s were not read: %s", cluster_id, error)
@@ -135,25 +162,33 @@ class FurtherUsers:
                 self._logins[cluster_id] = logins
             return self._logins[cluster_id]
 
-    def _choose(self, cluster_id: str, deadline: float) -> ListingLogins:
-        """Return the logins among the cluster's users; if some are left out, with AWS's count of keys."""
+    def _choose_logins(self, cluster_id: str, deadline: float) -> ListingLogins:
+        """List the cluster's users, and return the logins of the further ones.
+
+        If some cannot log in, AWS's key count is added, which shows how many keys stay unseen.
+        """
         with self._connection.console.open(cluster_id) as console:
             users = console.users()
-        only: set[str] = set()
+        wanted_users: set[str] = set()
         if self._reads_others:
-            only = {*(user.name for user in users), *self._named_others(cluster_id)} - self._users_of(cluster_id)
-        logins = self._listings.logins(cluster_id, users, may_prompt=True, only=only)
-        leaves_out = {other.user for other in logins.left_out.unlisted} - self._users_of(cluster_id)
-        if not leaves_out or self._connection.context.conveniences.hsms_are_tokens:
+            wanted_users = {
+                *(user.name for user in users),
+                *self._configured_further_users(cluster_id),
+            } - self._own_users_of(cluster_id)
+        logins = self._listings.logins(cluster_id, users, may_prompt=True, only=wanted_users)
+        left_out_users = {unlisted_user.user for unlisted_user in logins.left_out.unlisted} - self._own_users_of(
+            cluster_id
+        )
+        if not left_out_users or self._connection.context.conveniences.hsms_are_tokens:
             return logins
         count = self._listings.count(self._connection.account.anywhere(cluster_id), deadline=deadline)
         return replace(logins, left_out=replace(logins.left_out, count=count))
 
-    def _read_named(self, cluster_id: str) -> ListingLogins:
+    def _read_configured_logins(self, cluster_id: str) -> ListingLogins:
         """Return the logins of the further users that a cluster's settings name."""
         logins = []
         left_out = self._listings.empty_listing(cluster_id)
-        for user in self._named_others(cluster_id) if self._reads_others else ():
+        for user in self._configured_further_users(cluster_id) if self._reads_others else ():
             try:
                 logins.append(self._connection.user_login(cluster_id, user))
             except Interrupted:
@@ -162,10 +197,10 @@ class FurtherUsers:
                 left_out = left_out.with_error(user, error, UnlistedReason.UNREADABLE_PASSWORD)
         return ListingLogins(tuple(logins), left_out)
 
-    def _named_others(self, cluster_id: str) -> list[str]:
-        own_users = self._users_of(cluster_id)
+    def _configured_further_users(self, cluster_id: str) -> list[str]:
+        own_users = self._own_users_of(cluster_id)
         return [user for user in self._connection.named_crypto_users(cluster_id) if user not in own_users]
 
-    def _users_of(self, cluster_id: str) -> set[str]:
+    def _own_users_of(self, cluster_id: str) -> set[str]:
         """Return the users that the cluster's replicas log in as anyway."""
         return {self._own_users[replica.name] for replica in self._replicas if replica.cluster_id == cluster_id}

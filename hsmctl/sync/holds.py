@@ -1,4 +1,8 @@
-"""Sets and releases holds. A cluster on hold refuses removals, because an HSM can hold the last copy of a key."""
+"""Sets and releases holds, for `sync hold` and `sync repair`.
+
+A hold is a stored mark on a cluster. Until it is released, hsmctl refuses to remove the cluster's HSMs or keys, because
+an HSM may have the last copy of a key. Holds are kept on this machine, or shared with a team in S3.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,11 @@ class ClusterHolds(Service):
         return self.connection.holds.all()
 
     def needs_hold(self, cluster_id: str) -> bool:
-        """Whether a hold has to be set to protect the cluster; offline, also if a colleague may have set one."""
+        """Return whether the cluster has no hold yet.
+
+        While hsmctl works offline and the team's holds cannot be read, return True: a colleague's hold cannot be relied
+        on.
+        """
         try:
             return self.connection.holds.of(cluster_id) is None
         except HoldsUnread as error:
@@ -56,7 +64,10 @@ class ClusterHolds(Service):
         return hold
 
     def _keys_differ(self, cluster_id: str) -> bool:
-        """Whether a key has an open problem, or the last check has failed."""
+        """Return whether the last check found differences, or a key that is not new has an open problem.
+
+        This is journaled with a hold, so that the next steps suggest its release only after a check has passed.
+        """
         now = self.clock.now()
         memory = recall_if_readable(self.connection.history, cluster_id, now)
         check = memory.last_check(now)

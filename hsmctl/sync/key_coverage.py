@@ -1,7 +1,9 @@
-"""Whether new keys are on every HSM of a cluster that PKCS#11 shows as one token.
+"""Finds out whether newly created keys have reached every HSM of a cluster.
 
-That token lists a key as soon as one HSM has it. The evidence is the coverage that cloudhsm-cli reports, and only if
-its host is connected to every HSM that AWS lists as ACTIVE or DEGRADED.
+PKCS#11 shows a cluster as one token, which lists a key as soon as one HSM has it. Only cloudhsm-cli on a client host
+reports a key's coverage: `full` if every connected HSM has the key, else `inconsistent`. So `full` counts only if that
+host is connected to every HSM that AWS lists as ACTIVE or DEGRADED. `sync canary` and the commands that create keys
+show the resulting `Coverage`. A `Replica` here is a token, or a single HSM of the lab.
 """
 
 from __future__ import annotations
@@ -34,16 +36,17 @@ if TYPE_CHECKING:
 _logger = logging.getLogger(__name__)
 _POLL_SECONDS = 1.0
 _LAST_ANSWER_SECONDS = 15.0
-"""The key exists by then, so the answer that is on its way at the time limit is still awaited."""
+"""How long past the time limit a pending answer is awaited. The key exists by then, so it is worth it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Coverage:
-    """What is known about keys on the HSMs behind one token."""
+    """Whether some keys are on every HSM behind a cluster's token."""
 
     everywhere: bool | None
     """Whether every ACTIVE HSM has them; null if unknown."""
     says: str
+    """The result as a sentence for the operator."""
     fix: str = ""
     asked: bool = True
     """False if the context names no cluster or no client host to ask."""
@@ -59,19 +62,22 @@ class Coverage:
 
 
 class KeyCoverage(Service):
-    """Asks cloudhsm-cli what PKCS#11 does not show of keys."""
+    """Asks cloudhsm-cli for facts about keys that PKCS#11 does not show: their coverage and their quorum."""
 
     def wait(self, replicas: Sequence[Replica], keys: Sequence[Identity], deadline: float) -> Coverage | None:
-        """Wait until every HSM behind these tokens has the keys; None if the tokens hide no HSMs."""
+        """Wait until every HSM behind these tokens has the keys, at most until the monotonic `deadline`.
+
+        Return None if no token stands for a cluster, so that there is nothing more to check.
+        """
         with closing(self.watch(replicas)) as watch:
             return watch.ask(keys, deadline)()
 
     def watch(self, replicas: Sequence[Replica]) -> CoverageWatch:
-        """Start what `wait` needs, while the keys are still being created."""
+        """Start cloudhsm-cli in the background while keys are being created. The caller closes the watch."""
         return CoverageWatch(self.connection, replicas)
 
     def without_quorum(self, replica: Replica, login: Login, keys: Iterable[Identity]) -> frozenset[Identity]:
-        """Return the keys whose use needs no approval, as cloudhsm-cli reports; none if it cannot be asked."""
+        """Return those of the keys whose use needs no approval; none if cloudhsm-cli cannot be asked."""
         if not replica.cluster_id or not self.connection.host_names(replica.cluster_id):
             return frozenset()
         try:
@@ -90,7 +96,7 @@ class KeyCoverage(Service):
 
 
 class CoverageWatch:
-    """Asks about new keys, in a session that starts while they are created."""
+    """Polls the coverage of new keys, in a cloudhsm-cli session that starts while they are being created."""
 
     def __init__(self, connection: Connection, replicas: Sequence[Replica]) -> None:
         self._connection = connection
@@ -102,14 +108,19 @@ class CoverageWatch:
         replica = cluster_tokens[0]
         if not replica.cluster_id:
             why = f"{replica.name} shows a cluster as one token"
-            self._without_asking = _unknown(why, set_token_cluster(replica.name), asked=False)
+            self._without_asking = _unknown_coverage(why, set_token_cluster(replica.name), asked=False)
         elif not connection.host_names(replica.cluster_id):
-            self._without_asking = _unknown(f"PKCS#11 shows {replica.cluster_id} as one token", ADD_CLIENT, asked=False)
+            self._without_asking = _unknown_coverage(
+                f"PKCS#11 shows {replica.cluster_id} as one token", ADD_CLIENT, asked=False
+            )
         else:
             self.session = BackgroundSession(connection, replica)
 
     def ask(self, keys: Sequence[Identity], deadline: float) -> Callable[[], Coverage | None]:
-        """Start to wait until every HSM behind the tokens has the keys; the answer is None if they hide no HSMs."""
+        """Start to poll until every HSM has the keys, and return a function that waits for the result.
+
+        The result is None if no token stands for a cluster.
+        """
         if self.session is None:
             return lambda: self._without_asking
         until = max(deadline, end_of_limit(self._connection.clock)) + _LAST_ANSWER_SECONDS
@@ -119,7 +130,7 @@ class CoverageWatch:
             try:
                 return answer()
             except HsmctlError as error:
-                return _unknown(f"{error.what}: {error.why}", error.hint)
+                return _unknown_coverage(f"{error.what}: {error.why}", error.hint)
 
         return coverage
 
@@ -131,11 +142,12 @@ class CoverageWatch:
     def _poll(
         self, background: BackgroundSession, keys: Sequence[Identity], deadline: float, session: CliSession
     ) -> Coverage:
+        """Poll the keys' coverage until it is full, and then check that the host is connected to every HSM."""
         cluster_id = background.cluster_id
         host = background.host
         clock = self._connection.clock
         check = Command("sync check", cluster=cluster_id, options={"--via": "login"})
-        while keys := _not_everywhere(session, keys, check):
+        while keys := _keys_not_on_every_hsm(session, keys, check):
             if clock.monotonic() >= deadline or background.is_closed:
                 says = f"not on every HSM in time: cloudhsm-cli reports inconsistent coverage for {keys[0]}"
                 return Coverage(everywhere=False, says=says, fix=check)
@@ -144,7 +156,7 @@ class CoverageWatch:
         members = self._connection.account.anywhere(cluster_id).member_count
         if connected < members:
             why = f"{host} is connected to {connected} of {members} HSMs"
-            return _unknown(why, Command("client check", host, cluster=SAME_CLUSTER))
+            return _unknown_coverage(why, Command("client check", host, cluster=SAME_CLUSTER))
         return Coverage(everywhere=True, says=f"on every HSM, as cloudhsm-cli reports for {counted(connected, 'HSM')}")
 
 
@@ -155,6 +167,7 @@ def reported_keys(session: CliSession, identity: Identity) -> list[ReportedKey]:
 
 
 def _name_filter(identity: Identity) -> dict[str, str]:
+    """Return the cloudhsm-cli filter that finds a key: by its id, or by its label if it has no id."""
     if identity.key_id:
         return {"id": f"0x{identity.key_id.hex()}"}
     return {"label": text(identity.label)}
@@ -168,7 +181,7 @@ def _keys_with_identity(keys: Sequence[ReportedKey], identity: Identity) -> list
     return [key for key in with_label if not from_hex(str(key.attributes.get("id", "")))]
 
 
-def _not_everywhere(session: CliSession, identities: Sequence[Identity], fix: str) -> list[Identity]:
+def _keys_not_on_every_hsm(session: CliSession, identities: Sequence[Identity], fix: str) -> list[Identity]:
     """Return the keys that a connected HSM lacks. The halves of a pair are read together.
 
     Raises:
@@ -189,5 +202,5 @@ def _not_everywhere(session: CliSession, identities: Sequence[Identity], fix: st
     return incomplete
 
 
-def _unknown(why: str, fix: str, *, asked: bool = True) -> Coverage:
+def _unknown_coverage(why: str, fix: str, *, asked: bool = True) -> Coverage:
     return Coverage(everywhere=None, says=f"replication to each HSM was not checked: {why}", fix=fix, asked=asked)

@@ -1,6 +1,8 @@
 """Remembers the labels of a cluster's keys on this machine, so that a key can be named after it was deleted.
 
-The file `key-labels/CLUSTER.json` in the state folder is a cache: if it cannot be read or written, keys have no label.
+Audit logs identify a key only by its handle, a number. So complete key listings are recorded here, and a handle in the
+logs is later translated back into a label. The file `key-labels/CLUSTER.json` in the state folder is only a cache: if
+it cannot be read or written, keys are shown without a label.
 """
 
 from __future__ import annotations
@@ -19,10 +21,10 @@ _logger = logging.getLogger(__name__)
 
 
 class KeyLabels(Service):
-    """The labels that this machine's listings have shown."""
+    """Stores and loads the labels that key listings on this machine have shown."""
 
     def remember(self, cluster_id: str, listing: ClusterKeyListing) -> None:
-        """Add a listing of all keys of its users."""
+        """Record the labels of a listing. It must be unfiltered, because keys that it lacks count as gone."""
         if not listing.listed_by:
             return
         labels = with_listing(self.recall(cluster_id), listing, self.clock.now())
@@ -44,6 +46,7 @@ class KeyLabels(Service):
 
 
 def _to_row(listed: ListedLabel) -> list[object]:
+    """Return the stored form: handle, label, user, first and last listing, and when the key was gone, if it is."""
     times = filter(None, (listed.first_listed, listed.last_listed, listed.missed))
     return [listed.handle, listed.label, listed.user, *(time.timestamp() for time in times)]
 

@@ -1,6 +1,11 @@
 """Lists the keys of a cluster through cloudhsm-cli, as every crypto user whose password is stored.
 
-A password that cannot be read, a locked user or a failed listing costs only that user's keys. No key is used.
+A crypto user sees only its own keys, shared keys and public keys, so a full list needs one login for each user.
+`KeyListings.logins` chooses the users, `list_on_console` lists their keys, and `count` reads CloudWatch's key count,
+which shows whether any keys were missed. `list` does all three. The resulting `ClusterKeyListing` also says whose keys
+were not listed, and why.
+
+A password that cannot be read, a locked user or a failed listing leaves out only that user's keys. No key is used.
 """
 
 from __future__ import annotations
@@ -53,6 +58,7 @@ class _UserKeys:
 
     keys: Sequence[ReportedKey]
     missed_keys: int
+    """How many keys cloudhsm-cli announced but did not list."""
     later_error: HsmctlError | None = None
     """What failed in the session after the listing."""
 
@@ -67,7 +73,7 @@ class ListingLogins:
 
 
 class KeyListings(Service):
-    """The keys of whole clusters."""
+    """Lists and counts the keys of a cluster across its crypto users."""
 
     def list(
         self,
@@ -79,10 +85,10 @@ class KeyListings(Service):
         first: Login | None = None,
         only: Collection[str] | None = None,
     ) -> ClusterKeyListing:
-        """List the keys through a client host, and compare their number with AWS's count; see `logins`.
+        """List the keys through a client host, and add AWS's key count for comparison.
 
-        Raises:
-            HsmctlError: no client host could list the cluster's users.
+        `may_prompt`, `first` and `only` choose the users, as in `logins`. Raises HsmctlError if no client host could
+        list the cluster's users.
         """
         metrics = RecentMetrics(self.connection, [cluster])
         metrics.read_ahead([KEY_METRIC])
@@ -101,26 +107,34 @@ class KeyListings(Service):
         first: Login | None = None,
         only: Collection[str] | None = None,
     ) -> ListingLogins:
-        """Read the passwords of the crypto users among `users`, or `only` of some.
+        """Choose the crypto users who will list keys, and read their passwords.
 
-        The context's own user comes first, unless `first` is given. With `may_prompt`, the operator is asked for those
-        of `user` and `crypto_users` that are not stored. No password is read for a user whose login would fail.
+        No password is read for a user whose login would fail, such as a locked user or one with MFA.
+
+        Args:
+            users: All users of the cluster.
+            may_prompt: Whether to ask for passwords that are not stored. Only those of the users in the settings `user`
+                and `crypto_users` are asked for.
+            first: A login to use first; by default the context's own user comes first.
+            only: If given, all other users are left out, apart from `first`.
         """
-        named = self.connection.named_crypto_users(cluster_id)
+        configured_users = self.connection.named_crypto_users(cluster_id)
         owners = [user.name for user in users if user.may_own_keys]
         mfa_users = [user.name for user in users if user.may_own_keys and user.mfa and user.healthy]
-        given = {first.user.lower(): first} if first else {}
+        supplied_logins = {first.user.lower(): first} if first else {}
         logins = []
         left_out = self.empty_listing(cluster_id)
-        for name in dict.fromkeys((*given, *named, *owners)):
-            skipped = self._reason_to_skip(cluster_id, name, is_named=name in named, may_prompt=may_prompt, only=only)
-            if name in mfa_users and (skipped is None or skipped.reason is UnlistedReason.NO_PASSWORD):
-                is_wanted = name in given or (skipped is None and name not in left_out.accepted_users)
+        for name in dict.fromkeys((*supplied_logins, *configured_users, *owners)):
+            skip_reason = self._reason_to_skip(
+                cluster_id, name, is_named=name in configured_users, may_prompt=may_prompt, only=only
+            )
+            if name in mfa_users and (skip_reason is None or skip_reason.reason is UnlistedReason.NO_PASSWORD):
+                is_wanted = name in supplied_logins or (skip_reason is None and name not in left_out.accepted_users)
                 left_out = self._with_mfa_user(left_out, cluster_id, name, is_wanted=is_wanted)
                 continue
-            if skipped and name not in given:
+            if skip_reason and name not in supplied_logins:
                 if name in owners:
-                    left_out = left_out.with_unlisted(skipped)
+                    left_out = left_out.with_unlisted(skip_reason)
                 continue
             try:
                 check_may_log_in(find(users, name), Role.CRYPTO_USER)
@@ -131,7 +145,7 @@ class KeyListings(Service):
                     left_out = replace(left_out, errors={**left_out.errors, name: error})
                 continue
             try:
-                logins.append(given.get(name) or self.connection.user_login(cluster_id, name))
+                logins.append(supplied_logins.get(name) or self.connection.user_login(cluster_id, name))
             except Interrupted:
                 raise
             except HsmctlError as error:
@@ -139,11 +153,14 @@ class KeyListings(Service):
         return ListingLogins(tuple(logins), left_out)
 
     def empty_listing(self, cluster_id: str) -> ClusterKeyListing:
-        """Return the start of a cluster's listing, which knows whose keys its settings do not need."""
+        """Return a listing without keys, which knows whose keys the cluster's settings do not require."""
         return ClusterKeyListing(accepted_users=required_users(self.connection.context_of(cluster_id)).accepted)
 
     def ask_passwords(self, cluster_id: str) -> None:
-        """Ask for the passwords that are not stored, before a time limit starts; a listing reports what fails."""
+        """Prompt for the passwords that are not stored, before a time limit starts.
+
+        Errors are ignored here, because the listing reports them later.
+        """
         for name in self.connection.named_crypto_users(cluster_id):
             if not is_stored(self.connection.checking_source(cluster_id, name)):
                 try:
@@ -164,11 +181,16 @@ class KeyListings(Service):
         wait: CopyWait | None = None,
         only_count: bool = False,
     ) -> ClusterKeyListing:
-        """List the keys on an open console, without AWS's count. `after_listing` reads more in each user's session.
+        """List the keys of these users, several at a time, on a client host that is open already.
 
-        Several users list at the same time. At the `deadline`, a monotonic time, the keys that have arrived
-        are returned, and no further user logs in. `having` is a filter of `CliSession.keys`, to look for one key.
-        With `only_count`, no key is listed, and `missed_keys` is their number.
+        The result lacks AWS's key count.
+
+        Args:
+            deadline: The monotonic time at which the keys that have arrived are returned, and no further user logs in.
+            after_listing: Called in each user's session after the listing, to read more without another login.
+            having: Attribute values that select keys, as in `CliSession.keys`, to look for one key.
+            wait: Says for which keys to wait, because they may still be being copied between HSMs.
+            only_count: List no key, and return their number in `missed_keys`.
         """
         logins_by_user = {login.user.lower(): login for login in logins.logins}
         sessions = threading.Semaphore(_AT_ONCE)
@@ -180,13 +202,15 @@ class KeyListings(Service):
                 activities[user] = activity
                 if has_ended.is_set():
                     raise late(user).error
-                read = partial(self._keys_of, login=logins_by_user[user], after_listing=after_listing, having=having)
+                read = partial(
+                    self._list_user_keys, login=logins_by_user[user], after_listing=after_listing, having=having
+                )
                 if only_count:
-                    read = partial(_count_of, login=logins_by_user[user])
+                    read = partial(_count_user_keys, login=logins_by_user[user])
                 try:
                     return read(console, wait)
                 except KeyUnavailable as refusal:
-                    return self._read_despite(refusal, console, read, wait)
+                    return self._retry_without_availability_check(refusal, console, read, wait)
 
         try:
             outcomes = dict(each(tuple(logins_by_user), list_keys, clock=self.clock, deadline=deadline))
@@ -212,7 +236,11 @@ class KeyListings(Service):
         deadline: float | None = None,
         listing: ClusterKeyListing | None = None,
     ) -> KeyCount:
-        """Read AWS's count of token keys for a listing; it is unknown unless every ACTIVE HSM has a recent one."""
+        """Read CloudWatch's count of token keys. It is unknown unless every ACTIVE HSM has a recent count.
+
+        The count is minutes old. If it is the only sign that `listing` is complete, the audit logs are searched for a
+        newer key, and such a key marks the count as changing.
+        """
         hsm_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
         read = partial((metrics or RecentMetrics(self.connection, [cluster])).samples, KEY_METRIC, hsm_ids)
         try:
@@ -249,7 +277,11 @@ class KeyListings(Service):
     def _with_mfa_user(
         self, listing: ClusterKeyListing, cluster_id: str, name: str, *, is_wanted: bool
     ) -> ClusterKeyListing:
-        """Leave out a user who cannot log in with a password alone; that is a failure only if it was to log in."""
+        """Return the listing with a user left out who needs MFA and so cannot log in with a password alone.
+
+        Args:
+            is_wanted: Whether the user's keys were to be listed, which makes this a failure.
+        """
         why = "it uses MFA"
         fix = self.use(PasswordPlaces).mfa_hint(cluster_id, name)
         if is_wanted:
@@ -270,14 +302,17 @@ class KeyListings(Service):
         fix = f"say where the password of {name} is stored: " + command
         return UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why="its password is not stored", fix=fix)
 
-    def _read_despite(
+    def _retry_without_availability_check(
         self,
         refusal: KeyUnavailable,
         console: CliConsole,
         read: Callable[[CliConsole, CopyWait | None], _UserKeys],
         wait: CopyWait | None,
     ) -> _UserKeys:
-        """Repeat a listing that the key availability check has refused; if that fails too, the refusal stands."""
+        """Repeat a refused listing with the key availability check off; if that fails, raise the refusal.
+
+        The Client SDK's check can refuse a whole listing because one key is on fewer than two HSMs.
+        """
         try:
             with console.without_availability_check() as lenient_console:
                 return read(lenient_console, wait)
@@ -285,7 +320,7 @@ class KeyListings(Service):
             _logger.info("keys were not listed without the availability check: %s", error)
             raise refusal from error
 
-    def _keys_of(
+    def _list_user_keys(
         self,
         console: CliConsole,
         wait: CopyWait | None,
@@ -294,6 +329,7 @@ class KeyListings(Service):
         after_listing: Callable[[CliSession], None] | None,
         having: Mapping[str, str] | None,
     ) -> _UserKeys:
+        """Log in as one user and list its keys. An error after the listing is returned with the keys."""
         user_keys = None
         try:
             with console.login(login, Role.CRYPTO_USER) as session:
@@ -310,7 +346,7 @@ class KeyListings(Service):
         return user_keys
 
 
-def _count_of(console: CliConsole, _wait: CopyWait | None, *, login: Login) -> _UserKeys:
+def _count_user_keys(console: CliConsole, _wait: CopyWait | None, *, login: Login) -> _UserKeys:
     with console.login(login, Role.CRYPTO_USER) as session:
         return _UserKeys((), session.count_keys())
 

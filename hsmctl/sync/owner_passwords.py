@@ -1,4 +1,8 @@
-"""The command that lets hsmctl list the keys of further crypto users."""
+"""Suggests the command that tells hsmctl where the passwords of further crypto users are stored.
+
+hsmctl can list a crypto user's keys only with that user's password. The next steps of a sync check, and the refusal to
+remove an HSM, show this command if the keys of some users could not be listed.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The recent CloudWatch values of the HSMs of some clusters, with one read for each metric."""
+"""Caches the recent CloudWatch values of the HSMs of some clusters.
+
+Several parts of one check need the same metric, often from different threads. Each metric is read only once, for all
+HSMs together. The values are returned as `Samples`: a time series for each HSM id.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,10 @@ _KEY_SPAN = timedelta(hours=1)
 
 
 class RecentMetrics:
-    """Serves one check: the first question about a metric reads it for every active HSM, and the answer is kept."""
+    """Reads a metric for every ACTIVE HSM when it is first needed, and keeps the values or the error.
+
+    The cache never expires, so an instance serves one check.
+    """
 
     def __init__(self, connection: Connection, clusters: Sequence[Cluster]) -> None:
         self._connection = connection
@@ -30,8 +37,8 @@ class RecentMetrics:
         self._answers: dict[str, Samples | HsmctlError] = {}
 
     def read_ahead(self, metrics: Sequence[str]) -> None:
-        """Start to read these metrics, all at once."""
-        FanOut(metrics, self._answer, self._connection.clock)
+        """Start to read these metrics in the background, in parallel."""
+        FanOut(metrics, self._read_once, self._connection.clock)
 
     def samples(self, metric: str, hsm_ids: Sequence[str]) -> Samples:
         """The values of a metric of these HSMs, oldest first.
@@ -40,12 +47,12 @@ class RecentMetrics:
             Denied: IAM does not allow cloudwatch:GetMetricData.
             Unreachable: CloudWatch did not answer.
         """
-        answer = self._answer(metric)
+        answer = self._read_once(metric)
         if isinstance(answer, HsmctlError):
             raise answer
         return {name: answer[name] for name in hsm_ids if name in answer}
 
-    def _answer(self, metric: str) -> Samples | HsmctlError:
+    def _read_once(self, metric: str) -> Samples | HsmctlError:
         with self._locks.setdefault(metric, Lock()):
             if metric not in self._answers:
                 span = _KEY_SPAN if metric == KEY_METRIC else _SPAN

@@ -1,7 +1,12 @@
-"""Repairs differences in attributes and sharing of a cluster's key, with cloudhsm-cli and its crypto user.
+"""Plans and runs `sync repair`, which makes a key's attributes or sharing equal on every HSM of a cluster.
 
-Key values are never changed: a key that is missing or different on an HSM is not repaired here. The first step puts the
-cluster on hold, because the next HSM to be removed may be the one with the right values. The hold is released by hand.
+It runs cloudhsm-cli as the key's owner. Key values are never changed: a key that is missing or has a different value on
+an HSM is not repaired here.
+
+The `plan_…` methods return a `Plan`, which is only data: hold, change, verify. After the operator confirms, each step
+is performed by its runner from `playbook`; runners are generators that yield progress messages. The hold blocks
+removals from the cluster, because the next HSM to be removed may be the one with the right values. The operator
+releases it by hand.
 """
 
 from __future__ import annotations
@@ -58,6 +63,8 @@ class KeyNotEverywhere(Conflict):
 
 @dataclass(frozen=True, kw_only=True)
 class _ClusterInputs(Inputs):
+    """The inputs that every step stores in the journal: where to log in, and as whom."""
+
     cluster_id: str
     host: str
     """The client host; empty for the first that answers."""
@@ -68,11 +75,13 @@ class _ClusterInputs(Inputs):
 @dataclass(frozen=True, kw_only=True)
 class _KeyInputs(_ClusterInputs):
     reference: str
+    """The key reference of cloudhsm-cli, such as `0x00000000001a2b3c`."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class _AttributeInputs(_KeyInputs):
     name: str
+    """The name of the attribute to set."""
     value: str
 
 
@@ -87,12 +96,12 @@ class KeyRepair(Service):
     """Plans and runs repairs of keys on clusters."""
 
     def playbook(self) -> Playbook:
-        """Return how to run these plans; each step can be repeated."""
+        """Return the runner of each kind of step. Every step can safely be repeated after a crash."""
         runners: dict[str, Runner] = {
-            RepairAction.HOLD: Runner(self._hold, self._existing_hold),
-            RepairAction.SET_ATTRIBUTE: Runner(self._set, lambda _, __: None),
-            RepairAction.SHARE_KEY: Runner(self._share, lambda _, __: None),
-            RepairAction.CHECK_KEY: Runner(self._check),
+            RepairAction.HOLD: Runner(self._set_hold, self._existing_hold),
+            RepairAction.SET_ATTRIBUTE: Runner(self._set_attribute, lambda _, __: None),
+            RepairAction.SHARE_KEY: Runner(self._set_sharing, lambda _, __: None),
+            RepairAction.CHECK_KEY: Runner(self._verify_repair),
         }
         runners = {
             action: replace(runner, uses=crypto_user_uses, secrets=self._secrets) for action, runner in runners.items()
@@ -112,25 +121,25 @@ class KeyRepair(Service):
         if value not in REPAIRABLE.get(name, ()):
             choices = "; ".join(f"{attribute}={'|'.join(values)}" for attribute, values in REPAIRABLE.items())
             raise UsageError(f"{name}={value}", "this attribute cannot be repaired", f"possible values: {choices}")
-        reported = self._repairable_key(cluster, access, key, owner)
-        if name not in reported.differing:
-            current_value = reported.attributes.get(name, "no value")
+        reported_key = self._repairable_key(cluster, access, key, owner)
+        if name not in reported_key.differing:
+            current_value = reported_key.attributes.get(name, "no value")
             raise Conflict(
-                f"{name} of {_key_title(reported)}",
+                f"{name} of {_key_title(reported_key)}",
                 f"the HSMs agree: {str(current_value).lower()}",
                 Command("key set", Blank("KEY"), Blank("NAME=VALUE"), cluster=SAME_CLUSTER),
             )
-        says = f"set {name} of {_key_title(reported)} to {value} on every HSM"
+        says = f"set {name} of {_key_title(reported_key)} to {value} on every HSM"
         inputs = _AttributeInputs(
             cluster_id=access.cluster_id,
             host=access.host,
             crypto_user=owner,
-            reference=reported.reference,
+            reference=reported_key.reference,
             name=name,
             value=value,
         )
         step = Step(action=RepairAction.SET_ATTRIBUTE, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
-        return self._plan(cluster, access, reported, step, owner)
+        return self._build_plan(cluster, access, reported_key, step, owner)
 
     def plan_sharing(
         self, cluster: Cluster, access: AdminAccess, key: str, user: str, *, shared: bool, owner: str | None = None
@@ -141,26 +150,26 @@ class KeyRepair(Service):
             Conflict: As in `plan_attribute`.
         """
         user = check_name(user)
-        reported = self._repairable_key(cluster, access, key, owner)
-        if reported.shared.get(user, FULL) == FULL:
-            sharing = "with them" if user in reported.shared else "not with them"
+        reported_key = self._repairable_key(cluster, access, key, owner)
+        if reported_key.shared.get(user, FULL) == FULL:
+            sharing = "with them" if user in reported_key.shared else "not with them"
             raise Conflict(
-                f"sharing {_key_title(reported)} with {user}",
+                f"sharing {_key_title(reported_key)} with {user}",
                 f"the HSMs agree: it is shared {sharing}",
                 Command("sync check", cluster=SAME_CLUSTER),
             )
         verb = "share" if shared else "stop sharing"
-        says = f"{verb} {_key_title(reported)} with {user} on every HSM"
+        says = f"{verb} {_key_title(reported_key)} with {user} on every HSM"
         inputs = _SharingInputs(
             cluster_id=access.cluster_id,
             host=access.host,
             crypto_user=owner,
-            reference=reported.reference,
+            reference=reported_key.reference,
             user=user,
             shared="yes" if shared else "",
         )
         step = Step(action=RepairAction.SHARE_KEY, says=says, effect=Effect.CHANGE, inputs=inputs.stored())
-        return self._plan(cluster, access, reported, step, owner)
+        return self._build_plan(cluster, access, reported_key, step, owner)
 
     def _repairable_key(self, cluster: Cluster, access: AdminAccess, key: str, owner: str | None) -> ReportedKey:
         """Return the one key with this label or key reference, if it can be repaired.
@@ -179,44 +188,51 @@ class KeyRepair(Service):
                 f"user {self._login(inputs).user} sees {references}",
                 "name the key by its reference, 0x…, and its owner with --crypto-user",
             )
-        (reported,) = keys
-        if reported.coverage != FULL:
-            why = f"its coverage is {reported.coverage}: hsmctl does not repair key material"
+        (reported_key,) = keys
+        if reported_key.coverage != FULL:
+            why = f"its coverage is {reported_key.coverage}: hsmctl does not repair key material"
             hint = "wait for AWS to copy the key, then run " + Command("sync check", cluster=cluster.cluster_id)
-            raise KeyNotEverywhere(_key_title(reported), why, hint, self._steps_for_missing(cluster, access, reported))
-        if reported.manage_quorum != 0:
-            approvals = "an unknown number of" if reported.manage_quorum is None else str(reported.manage_quorum)
-            raise Conflict(
-                _key_title(reported), f"changing it needs {approvals} approvals", "use cloudhsm-cli on a client host"
+            raise KeyNotEverywhere(
+                _key_title(reported_key), why, hint, self._steps_for_missing(cluster, access, reported_key)
             )
-        return reported
+        if reported_key.manage_quorum != 0:
+            approvals = (
+                "an unknown number of" if reported_key.manage_quorum is None else str(reported_key.manage_quorum)
+            )
+            raise Conflict(
+                _key_title(reported_key),
+                f"changing it needs {approvals} approvals",
+                "use cloudhsm-cli on a client host",
+            )
+        return reported_key
 
     def _steps_for_missing(self, cluster: Cluster, access: AdminAccess, key: ReportedKey) -> tuple[NextStep, ...]:
         """Return what a sync check advises for a key that is not on every HSM."""
         report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), access.host or None, may_prompt=True)
         return next((finding.steps for finding in report.findings if key.reference in finding.references), ())
 
-    def _hold(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _set_hold(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "no HSM can be removed until you release the hold"
         self.use(ClusterHolds).put(_ClusterInputs.of(step.inputs).cluster_id, _HOLD_REASON)
         return {"hold": _HOLD_REASON}
 
     def _existing_hold(self, step: Step, _: StepResults) -> StepResults | None:
-        if self._on_hold(_ClusterInputs.of(step.inputs).cluster_id):
+        """Return the result of the hold step if the cluster is on hold already; None if the step must run."""
+        if self._is_on_hold(_ClusterInputs.of(step.inputs).cluster_id):
             return {"hold": _HOLD_REASON}
         return None
 
-    def _on_hold(self, cluster_id: str) -> bool:
+    def _is_on_hold(self, cluster_id: str) -> bool:
         return not self.use(ClusterHolds).needs_hold(cluster_id)
 
-    def _set(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _set_attribute(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _AttributeInputs.of(step.inputs)
         yield f"logging in as {self._login(inputs).user}"
         with self._session(inputs) as session:
             session.set_attribute(inputs.reference, inputs.name, inputs.value)
         return {}
 
-    def _share(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _set_sharing(self, step: Step, _: StepResults) -> Wait[StepResults]:
         inputs = _SharingInputs.of(step.inputs)
         yield f"logging in as {self._login(inputs).user}"
         with self._session(inputs) as session:
@@ -226,18 +242,18 @@ class KeyRepair(Service):
                 session.unshare_key(inputs.reference, inputs.user)
         return {}
 
-    def _check(self, step: Step, _: StepResults) -> Wait[StepResults]:
+    def _verify_repair(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Check that all HSMs have the same values for the key."""
         inputs = _KeyInputs.of(step.inputs)
         yield "comparing the HSMs"
         with self._session(inputs) as session:
             keys, _total = session.keys({"key-reference": inputs.reference})
         for key in keys:
-            wrong = [*key.differing, *(user for user, coverage in key.shared.items() if coverage != FULL)]
-            if wrong:
+            disagreements = [*key.differing, *(user for user, coverage in key.shared.items() if coverage != FULL)]
+            if disagreements:
                 raise Partial(
                     _key_title(key),
-                    f"HSMs still disagree: {', '.join(wrong)}",
+                    f"HSMs still disagree: {', '.join(disagreements)}",
                     Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"}),
                 )
         return {
@@ -246,6 +262,7 @@ class KeyRepair(Service):
         }
 
     def _secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
+        """Yield the owner's password as a secret that the step needs: how to read it, and how to test it."""
         inputs = _ClusterInputs.of(step.inputs)
 
         def log_in() -> None:
@@ -273,7 +290,10 @@ class KeyRepair(Service):
             raise Denied("cannot log in to the cluster", "the context has no crypto user", hint)
         return login
 
-    def _plan(self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step, owner: str | None) -> Plan:
+    def _build_plan(
+        self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step, owner: str | None
+    ) -> Plan:
+        """Build the plan around the repair step: a hold before it unless there is one, and a check after it."""
         hold = Step(
             action=RepairAction.HOLD,
             says=f"put {cluster.cluster_id} on hold to block deletions",
@@ -289,7 +309,7 @@ class KeyRepair(Service):
             ).stored(),
         )
         steps = [repair, check]
-        if not self._on_hold(cluster.cluster_id):
+        if not self._is_on_hold(cluster.cluster_id):
             steps.insert(0, hold)
         return Plan(
             title=f"repair {_key_title(key)}",

@@ -1,7 +1,13 @@
-"""Reads all replicas in parallel and compares their keys; with proofs, every key that may be used is used once.
+"""Reads replicas in parallel over PKCS#11 and compares their keys, for `sync check` and `sync diff`.
 
-A slow replica does not delay the others: they are compared after half of the time limit, so that there is time for the
-second reading.
+A replica is anything whose keys can be read separately: a token, a whole cluster, or an HSM of the lab (hsmctl's
+emulator). A `Reading` is one replica's `Inventory` of keys, or its error. With `--deep`, each key that may be used
+signs, encrypts or decrypts a random nonce once; the result is the key's proof, which shows whether copies have the same
+value.
+
+A key that is created while replicas are being read seems to be missing on some, so a difference counts only if a second
+reading confirms it. A slow replica does not delay the others: they are compared after half of the time limit, which
+leaves time for the second reading.
 """
 
 from __future__ import annotations
@@ -64,19 +70,18 @@ class ReplicaChecks(Service):
 
     @cached_property
     def permission(self) -> ProofPermission:
-        """The keys that may be used for a proof: all of the lab's."""
+        """Which keys may be used for a proof: those that match `deep_allow`, or all in the lab."""
         return ProofPermission(everything=self.context.conveniences.sample_keys, patterns=self.context.deep_allow)
 
     @cached_property
     def grace(self) -> timedelta:
-        """How long a new key may take to reach every HSM; in the lab none is late."""
+        """How long a new key may take to reach every HSM; zero in the lab, where copies are immediate."""
         return self.context.conveniences.replication_grace
 
     def nonce(self) -> bytes:
-        """The random number that the keys of one run use.
+        """Return a new random number for the proofs of one check.
 
-        Raises:
-            Denied: the context does not allow any key to be used.
+        Raises Denied if the context does not allow any key to be used.
         """
         if not self.permission.everything and not self.permission.patterns:
             raise Denied(
@@ -87,9 +92,9 @@ class ReplicaChecks(Service):
         return secrets.token_bytes(NONCE_BYTES)
 
     def readings(self, replicas: Sequence[Replica], *, seconds: float, nonce: bytes | None = None) -> Iterator[Reading]:
-        """Read the replicas; yields each result when it arrives, none later than `seconds` from now.
+        """Read the replicas in parallel, and yield each result as it arrives, at most `seconds` from now.
 
-        With a nonce, the keys that may be used are used. The proofs must then be verified with `signatures`.
+        With a nonce, each permitted key makes a proof. The caller must then verify the proofs with `signatures`.
         """
         logins = self.logins(replicas)
         deadline = self.clock.monotonic() + seconds
@@ -119,9 +124,9 @@ class ReplicaChecks(Service):
             yield Reading(replica, outcome)
 
     def logins(self, replicas: Sequence[Replica]) -> Mapping[str, Login]:
-        """The login for each replica that can be read, by its name.
+        """Return the login of each replica by its name, without the replicas that are not ready (`absent`).
 
-        They are collected before the time limit starts, so that a prompt or a keyring is asked once.
+        Call it before the time limit starts, so that a prompt or a keyring is asked only once.
         """
         return {replica.name: self.connection.login(replica) for replica in replicas if not replica.absent}
 
@@ -135,10 +140,13 @@ class ReplicaChecks(Service):
         seen: Collection[Key] = (),
         skip_unreadable: bool = False,
     ) -> Inventory:
-        """Read one replica as one user; an absent one has no login. Keys that another user has `seen` are not used.
+        """Read one replica as one user. Raises HsmctlError with the reason if it cannot be read.
 
-        Raises:
-            HsmctlError: why it could not be read.
+        Args:
+            login: None for a replica that is not ready, such as an HSM that is being created.
+            nonce: If given, each permitted key makes a proof with it.
+            seen: The keys that another user has listed already. They are not used a second time.
+            skip_unreadable: Whether to note objects that cannot be read and go on, instead of failing.
         """
         if login is None:
             raise _absent_error(replica)
@@ -148,7 +156,7 @@ class ReplicaChecks(Service):
             return token.inventory(skip_unreadable=skip_unreadable)
 
     def signatures(self, nonce: bytes) -> Signatures:
-        """The verifier for proofs that were made with this nonce."""
+        """Return the verifier for proofs that were made with this nonce."""
         return Signatures(_verifier(), nonce)
 
     def check(
@@ -161,21 +169,27 @@ class ReplicaChecks(Service):
         on_reading: Callable[[Reading], object] = lambda _: None,
         every_hsm: bool = True,
     ) -> Report:
-        """Compare replicas, those of clusters as all their crypto users. A difference must be seen twice.
+        """Compare replicas, reading those of a cluster as all its crypto users. Confirm each difference.
 
-        With a nonce, the keys that may be used are used. `on_reading` gets the first reading of each replica.
-        Without `every_hsm`, the replicas may be only some HSMs of their cluster.
+        The report includes the observation for the caller to store.
+
+        Args:
+            memory: The stored observations of the replicas' cluster, which show the problems that are open.
+            nonce: If given, each permitted key makes a proof with it.
+            on_reading: Called with the first reading of each replica.
+            every_hsm: False if the replicas may be only some HSMs of their cluster, so that no open problem can be
+                closed.
         """
         logins = self.logins(replicas)
         further_users = FurtherUsers(self.connection, replicas, logins)
         began = self.clock.monotonic()
         deadline = began + seconds
         further_users.read_ahead(deadline)
-        run = _Check(self, replicas, logins, further_users, deadline, nonce)
-        fan = run.start()
+        run = _ComparisonRun(self, replicas, logins, further_users, deadline, nonce)
+        first_readings = run.start()
         seen_twice: frozenset[KeyOnReplica] = frozenset()
         for moment in (began + seconds / 2, deadline):
-            for index, outcome in fan.outcomes(moment):
+            for index, outcome in first_readings.outcomes(moment):
                 reading = run.add_first(index, outcome)
                 on_reading(reading)
                 if self.clock.monotonic() < moment:
@@ -184,15 +198,19 @@ class ReplicaChecks(Service):
         report = self.with_new_keys(standing(run.report(), seen_twice), memory, {})
         report = with_key_scopes(report, further_users.key_scopes(report.readings), further_users.failures())
         users = [user for key_scope in report.key_scopes.values() for user in key_scope.listed_by]
-        listed = None
+        listed_keys = None
         if only_cluster(replicas) and users and all(replica.is_single_hsm for replica in replicas):
-            listed = listed_by_name(report, users[0])
-        return self.with_observation(report, memory, listed, users, deadline, every_hsm=every_hsm)
+            listed_keys = listed_by_name(report, users[0])
+        return self.with_observation(report, memory, listed_keys, users, deadline, every_hsm=every_hsm)
 
     def with_new_keys(self, report: Report, memory: Memory, made_at: Mapping[Identity, datetime]) -> Report:
-        """Mark new keys as healing. Without a history no key counts as new.
+        """Return the report with new missing keys marked as `HEALING`: probably still being copied.
 
-        A key is new if a check of the last minutes did not find it, or if `made_at` says so, unless it was reported.
+        A key is new if a check of the last minutes did not find it, or if `made_at` says so. A key that already has an
+        open problem is never new, and none is if the history cannot be read.
+
+        Args:
+            made_at: The creation times that the audit logs show.
         """
         if not report.differences or not (self.grace or made_at):
             return report
@@ -202,8 +220,8 @@ class ReplicaChecks(Service):
             _logger.info("earlier checks were not read: %s", error)
             return report
         findings = (problem.finding for problem in unclosed(memory.observations))
-        reported = {finding.key.label for finding in findings if finding.key and not finding.is_new}
-        new_keys = {identity: time for identity, time in new_keys.items() if str(identity) not in reported}
+        reported_labels = {finding.key.label for finding in findings if finding.key and not finding.is_new}
+        new_keys = {identity: time for identity, time in new_keys.items() if str(identity) not in reported_labels}
         return with_new_keys(report, new_keys, self.clock.now(), SETTLED)
 
     def with_observation(
@@ -216,7 +234,14 @@ class ReplicaChecks(Service):
         *,
         every_hsm: bool,
     ) -> Report:
-        """The report with what is to be stored of it; `listed` has the keys if single HSMs were read."""
+        """Return the report with its observation: what to store about the cluster for later commands.
+
+        There is none unless all replicas belong to one cluster and at least one was read.
+
+        Args:
+            listed: The keys, if single HSMs were read; None if the replicas are tokens.
+            users: The crypto users who listed keys.
+        """
         cluster_id = only_cluster(reading.replica for reading in report.readings)
         if not cluster_id or len(report.unreadable) == len(report.readings):
             return report
@@ -229,22 +254,24 @@ class ReplicaChecks(Service):
         return replace(report, observation=observation)
 
     def _new_keys(self, report: Report, made_at: Mapping[Identity, datetime]) -> Mapping[Identity, datetime]:
-        """The time before which each key did not exist, unless a replica that lacks it has had it."""
+        """Return, for each differing key that may be new, a time before which it did not exist.
+
+        A key is left out if a replica that lacks it had it earlier: that key was lost, and is not being copied.
+        """
         now = self.clock.now()
-        sighted = self.connection.history.sighted(scope(report))
+        first_seen = self.connection.history.sighted(scope(report))
         checks = self.connection.history.checks(scope(report), now - SETTLED)
         recent_checks = [check for check in checks if now - check.at < self.grace]
-        times = {**not_made_before(report, sighted, recent_checks), **made_at}
-        lost = once_held(report, sighted, checks)
+        times = {**not_made_before(report, first_seen, recent_checks), **made_at}
+        lost = once_held(report, first_seen, checks)
         return {identity: time for identity, time in times.items() if identity not in lost}
 
     def _prove(
         self, token: Token, replica: Replica, login: Login, nonce: bytes, deadline: float, seen: Collection[Key]
     ) -> Inventory:
-        """Read the inventory and use the keys that may be used. Which ones is decided before the first use.
+        """Read the inventory, and let each permitted key that is not in `seen` make a proof.
 
-        Raises:
-            Unreachable: there is too little time to use all of them.
+        The keys are chosen before the first use. Raises Unreachable if there is too little time to use all of them.
         """
         if self.permission.everything and not seen:
             return token.prove(nonce)
@@ -276,8 +303,8 @@ def _verifier() -> SignatureVerifier:
     return SignatureVerifier()
 
 
-class _Check:
-    """The readings of one check so far."""
+class _ComparisonRun:
+    """The state of one running comparison: the latest reading of each replica, by the replica's index."""
 
     def __init__(
         self,
@@ -314,21 +341,24 @@ class _Check:
         return self._first_readings
 
     def read(self, replica: Replica, nonce: bytes | None = None) -> Inventory:
-        """Read one replica as its own user and the further ones; one of those that fails costs only its keys."""
+        """Read one replica as its own user and then as the further crypto users of its cluster.
+
+        If a further user fails, only that user's keys are left out.
+        """
         inventory = self._read_as(replica, self._logins.get(replica.name), nonce, ())
         for login in self._further_users.logins(replica, inventory, self._deadline):
             user = login.user.lower()
             try:
-                further = self._read_as(replica, login, nonce, inventory.keys)
+                further_inventory = self._read_as(replica, login, nonce, inventory.keys)
             except HsmctlError as error:
                 self._further_users.add_failure(replica, user, error)
             else:
-                inventory = joined(inventory, {**inventory.by_user, user: further.keys})
-                inventory = replace(inventory, unreadable=inventory.unreadable + further.unreadable)
+                inventory = joined(inventory, {**inventory.by_user, user: further_inventory.keys})
+                inventory = replace(inventory, unreadable=inventory.unreadable + further_inventory.unreadable)
         return inventory
 
     def _read_as(self, replica: Replica, login: Login | None, nonce: bytes | None, seen: Sequence[Key]) -> Inventory:
-        """Failed attempts count as well."""
+        """Read a replica as one user, and count the login whether or not it succeeds."""
         if login:
             self._attempts.append(replica)
         return self._reader.read(replica, login, self._deadline, nonce, seen=seen, skip_unreadable=True)
@@ -364,7 +394,12 @@ class _Check:
         return self._report
 
     def confirmed(self, seen_twice: Collection[KeyOnReplica]) -> frozenset[KeyOnReplica]:
-        """Read the replicas with differences again, then one replica that holds each key. Returns what is confirmed."""
+        """Read replicas again to confirm differences, and return the confirmed (key, replica index) pairs.
+
+        The order matters. First the replicas with a difference are read: a key that was just being created has arrived
+        by now. Then one holder of each key is read: a key that was just being deleted is gone by now. Nothing is
+        confirmed unless all those holders answer, and nothing is read if `seen_twice` has every difference already.
+        """
         report = self.report()
         before = differing_copies(report)
         if before <= frozenset(seen_twice):
@@ -379,7 +414,7 @@ class _Check:
         return frozenset((identity, index) for identity, index in before & after if index in answered_suspects)
 
     def _read_again(self, indexes: Collection[int]) -> frozenset[int]:
-        """Read replicas again. Returns the indexes of those that answered, or failed, in time."""
+        """Read these replicas again, and return the indexes of those that answered, or failed, in time."""
         targets = sorted(indexes)
         fan = FanOut([self._replicas[index] for index in targets], self.read, self._reader.clock)
         answered = set()
@@ -391,7 +426,7 @@ class _Check:
         return frozenset(answered)
 
     def _with_first_proofs(self, index: int, outcome: Outcome[Inventory]) -> Outcome[Inventory]:
-        """The new result with the proofs of the first one."""
+        """Return a second reading with the proofs of the first, because no key is used twice."""
         before = self._readings[index].outcome
         if isinstance(outcome, Ok) and isinstance(before, Ok):
             return Ok(with_proofs(outcome.value, before.value))

@@ -1,7 +1,12 @@
-"""Reads the HSMs of a real cluster one by one, through cloudhsm-cli on a client host. Experimental.
+"""Reads the HSMs of a real cluster one by one, for the experimental `sync check --via each-hsm`.
 
-A crypto user that cannot log in to the cluster is left out. After that the first failure ends all readings, and logins
-are made one at a time, so that at most one of them is refused.
+A client normally sees only the whole cluster. Here cloudhsm-cli runs on a client host in isolation, so that it reaches
+a single HSM. AWS does not document that, so the whole cluster is listed too, and the listings of the HSMs are trusted
+only if they agree with it. Each HSM then becomes a replica, one column of the same `Report` that a comparison of tokens
+gives.
+
+A crypto user that cannot log in to the whole cluster is left out. After that, the first failure ends all readings, and
+logins are made one at a time. So at most one login is refused, and no user gets locked.
 """
 
 from __future__ import annotations
@@ -47,22 +52,24 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.isolated_cli import IsolatedCli, ReadingSession
 
-_AT_ONCE = 6
+_MAX_PARALLEL_HSMS = 6
 """HSMs that are read at the same time; sshd allows ten sessions on a connection (MaxSessions)."""
 _MOST_SINGLE_KEYS = 20
-"""If the attributes of more keys differ, an HSM lists those of all keys."""
+"""Up to this many differing keys are queried one by one; for more, an HSM lists all keys in full."""
 _TRY_AGAIN = "keys may have changed meanwhile; try again"
 _USE_LOGIN = "if this happens again, this client cannot read HSMs individually; use --via login"
 
 
 class ReplicaCliChecks(Service):
-    """Compares the keys of a cluster's HSMs, as a check of replicas does."""
+    """Lists the keys of each HSM of a cluster through cloudhsm-cli, and compares them."""
 
     def check(self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool) -> Report:
         """Read every ACTIVE HSM, and those that differ once more. Keys that come or go meanwhile are left out.
 
-        Raises:
-            HsmctlError: an HSM was not read, or the readings cannot be believed. That says nothing about any key.
+        Raises HsmctlError if an HSM was not read, or the listings cannot be trusted. That says nothing about any key.
+
+        Args:
+            memory: The cluster's stored observations, which tell the age of keys and the problems that are open.
         """
         report, made_at, listed, listing = within(
             lambda: self._read(cluster, host, memory, deadline, may_prompt=may_prompt),
@@ -78,7 +85,7 @@ class ReplicaCliChecks(Service):
         return checks.with_observation(report, memory, listed, report.scope.users, deadline, every_hsm=not degraded)
 
     def users(self, cluster: Cluster, *, seconds: float) -> Mapping[str, Sequence[HsmUser]]:
-        """Return the users of each ACTIVE HSM; raises as `check` does."""
+        """Return the users of each ACTIVE HSM, by HSM id. Raises HsmctlError if an HSM cannot be read alone."""
         deadline = self.clock.monotonic() + seconds
         serials: set[str] = set()
         users = {}
@@ -95,34 +102,40 @@ class ReplicaCliChecks(Service):
     def _read(
         self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool
     ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, ClusterKeyListing]:
-        """Return the comparison, when new missing keys were made, the keys of each row, and whose they are."""
+        """List the cluster and each HSM, repeat what is doubtful, and compare the HSMs.
+
+        Return four values: the comparison, the creation times of new missing keys, the keys behind each row of the
+        comparison, and the cluster's listing, which says whose keys were covered.
+        """
         began = self.clock.now()
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
         with self.connection.console.open(cluster.cluster_id, host) as console:
             addresses = _addresses(cluster, console)
-            choice = self.use(KeyListings).logins(cluster.cluster_id, console.users(), may_prompt=may_prompt)
-            run = _Run(self, console.isolated(choice.logins), choice, addresses, deadline)
+            listing_logins = self.use(KeyListings).logins(cluster.cluster_id, console.users(), may_prompt=may_prompt)
+            run = _ListingRun(self, console.isolated(listing_logins.logins), listing_logins, addresses, deadline)
             cluster_listing = run.whole_cluster(console.host)
             logins = run.logins
             listings = run.single_hsms(hsms)
 
-            def compared() -> Report:
+            def compare_listings() -> Report:
                 columns = zip(hsms, keys_of(cluster_listing, listings), strict=True)
                 return compare(
                     [self._reading(cluster, hsm, addresses[hsm.hsm_id], keys, logins[0]) for hsm, keys in columns]
                 )
 
-            report = compared()
+            report = compare_listings()
             reads = 1 + len(hsms)
-            doubtful = sorted(differing_replicas(report) | with_unknown_keys(cluster_listing, listings))
-            if doubtful or contradiction(cluster_listing, listings):
-                second_listings = dict(zip(doubtful, run.single_hsms([hsms[index] for index in doubtful]), strict=True))
+            doubtful_indexes = sorted(differing_replicas(report) | with_unknown_keys(cluster_listing, listings))
+            if doubtful_indexes or contradiction(cluster_listing, listings):
+                second_listings = dict(
+                    zip(doubtful_indexes, run.single_hsms([hsms[index] for index in doubtful_indexes]), strict=True)
+                )
                 later_listing = run.whole_cluster(console.host)
-                reads += len(doubtful) + 1
+                reads += len(doubtful_indexes) + 1
                 cluster_listing, listings = steady(cluster_listing, later_listing, listings, second_listings)
                 if why := contradiction(cluster_listing, listings):
                     raise Unreachable("the readings contradict each other", why, _TRY_AGAIN)
-                report = compared()
+                report = compare_listings()
         clusters_now = self.plane.clusters([cluster.cluster_id])
         if {hsm.hsm_id for current in clusters_now for hsm in current.active_hsms} != set(addresses):
             raise Conflict(cluster.cluster_id, "its ACTIVE HSMs changed during the check", "try again")
@@ -145,9 +158,10 @@ class ReplicaCliChecks(Service):
         began: datetime,
         deadline: float,
     ) -> tuple[Mapping[Identity, datetime], str]:
-        """Return when the missing keys were made that logs show as new, unless an HSM that lacks one has had it.
+        """Return the creation times of the missing keys that the audit logs show to be new.
 
-        The second value says what is wrong with the logs, if that leaves the age of a key unknown.
+        A key is left out if an HSM that lacks it had it earlier, or if an HSM logged its deletion. The second value
+        says what is wrong with the logs, if that leaves the age of a key unknown; else it is empty.
         """
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(listings), keys=tuple(cluster_listing.keys.values())
@@ -176,24 +190,24 @@ class ReplicaCliChecks(Service):
         return Reading(replica, Ok(Inventory(keys=keys, taken_at=self.clock.now(), user=login.user)))
 
 
-class _Run:
-    """The readings of one check."""
+class _ListingRun:
+    """Lists the whole cluster and its single HSMs for one check, and stops all threads at the first failure."""
 
     def __init__(
         self,
         checks: ReplicaCliChecks,
         cli: IsolatedCli,
-        choice: ListingLogins,
+        listing_logins: ListingLogins,
         addresses: Mapping[str, str],
         deadline: float,
     ) -> None:
         self._clock = checks.clock
         self._cli = cli
-        self.logins = choice.logins
-        self.left_out = choice.left_out
+        self.logins = listing_logins.logins
+        self.left_out = listing_logins.left_out
         self._addresses = addresses
         self._deadline = deadline
-        self._sessions = threading.Semaphore(_AT_ONCE)
+        self._sessions = threading.Semaphore(_MAX_PARALLEL_HSMS)
         self._login_lock = threading.Lock()
         self._failures: list[HsmctlError] = []
         self._has_listed = False
@@ -202,7 +216,11 @@ class _Run:
         """By reference, every key that the cluster has listed, and the user who did."""
 
     def listed_keys(self, listings: Mapping[str, Listing]) -> ListedKeys:
-        """Return the keys under each name that the HSMs give them. One that the listings left out does not agree."""
+        """Return the keys by identity (class, id and label), each with the HSMs that have it.
+
+        A key whose label or id differs between HSMs appears under each of its identities. A key that changed during the
+        check is in no HSM's listing, and so does not count as agreeing.
+        """
         listed: dict[Identity, list[ListedKey]] = {}
         for reference, (key, user) in self._listed.items():
             copies = {name: listing.keys[reference] for name, listing in listings.items() if reference in listing.keys}
@@ -213,10 +231,10 @@ class _Run:
         return listed
 
     def whole_cluster(self, host: str) -> Listing:
-        """Log in to the whole cluster and list its keys.
+        """Log in to the whole cluster as each crypto user, and list the keys.
 
-        Raises:
-            HsmctlError: no crypto user could log in, or the listing failed.
+        In the first listing, a user whose login is refused is left out from then on. Raises HsmctlError if no crypto
+        user could log in, or the listing failed.
         """
         keys: dict[str, ReportedKey] = {}
         for login in self.logins:
@@ -231,11 +249,11 @@ class _Run:
                         raise
                     self.left_out = self.left_out.with_error(login.user.lower(), error)
                     continue
-                own_keys = _by_reference(session.keys())
+                user_keys = _by_reference(session.keys())
             self._listed |= {
-                reference: (key, login.user) for reference, key in own_keys.items() if reference not in keys
+                reference: (key, login.user) for reference, key in user_keys.items() if reference not in keys
             }
-            keys = own_keys | keys
+            keys = user_keys | keys
         self.logins = tuple(login for login in self.logins if login.user.lower() not in self.left_out.errors)
         if not self.logins:
             no_user = UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
@@ -245,44 +263,44 @@ class _Run:
         return Listing(session.serials, keys)
 
     def single_hsms(self, hsms: Sequence[Hsm]) -> list[Listing]:
-        """Return the listing of each HSM; raises the first failure."""
-        names = [hsm.hsm_id for hsm in hsms]
+        """List these HSMs in parallel, and return their listings in the same order. Raise the first failure."""
+        hsm_ids = [hsm.hsm_id for hsm in hsms]
         listings = {}
-        for name, outcome in each(names, self._single_hsm, clock=self._clock, deadline=self._deadline):
+        for hsm_id, outcome in each(hsm_ids, self._list_hsm, clock=self._clock, deadline=self._deadline):
             if isinstance(outcome, Failed):
                 self._failures.append(outcome.error)
                 with self._login_lock:  # a login that is under way must be recorded before another check logs in
                     raise self._failures[0]
-            listings[name] = outcome.value
-        return [listings[name] for name in names]
+            listings[hsm_id] = outcome.value
+        return [listings[hsm_id] for hsm_id in hsm_ids]
 
-    def _single_hsm(self, name: str) -> Listing:
-        listings = [self._as_user(name, login) for login in self.logins]
+    def _list_hsm(self, hsm_id: str) -> Listing:
+        listings = [self._list_hsm_as_user(hsm_id, login) for login in self.logins]
         keys = {reference: key for listing in listings for reference, key in listing.keys.items()}
         return Listing(listings[0].serials, keys)
 
-    def _as_user(self, name: str, login: Login) -> Listing:
+    def _list_hsm_as_user(self, hsm_id: str, login: Login) -> Listing:
         with self._sessions:
             self._stop_after_failure()
             try:
-                with self._cli.open(name, self._addresses[name], self._deadline) as session:
+                with self._cli.open(hsm_id, self._addresses[hsm_id], self._deadline) as session:
                     if len(session.serials) != 1:
                         why = f"it lists {counted(len(session.serials), 'HSM')} although it reaches only one"
                         raise Unreachable("cloudhsm-cli", why)
-                    self._log_in(name, session, login)
-                    return Listing(session.serials, self._keys(session))
+                    self._log_in(hsm_id, session, login)
+                    return Listing(session.serials, self._list_keys(session))
             except HsmctlError as error:
-                raise self._record_failure(name, error) from error
+                raise self._record_failure(hsm_id, error) from error
 
-    def _log_in(self, name: str, session: ReadingSession, login: Login) -> None:
+    def _log_in(self, hsm_id: str, session: ReadingSession, login: Login) -> None:
         with self._login_lock:
             self._stop_after_failure()
             try:
                 session.log_in(login)
             except HsmctlError as error:
-                raise self._record_failure(name, error) from error
+                raise self._record_failure(hsm_id, error) from error
 
-    def _keys(self, session: ReadingSession) -> Mapping[str, ReportedKey]:
+    def _list_keys(self, session: ReadingSession) -> Mapping[str, ReportedKey]:
         """Return all references and labels, and the attributes of the keys that the cluster reports as differing."""
         if len(self._differing) > _MOST_SINGLE_KEYS:
             return _by_reference(session.keys())
@@ -292,10 +310,10 @@ class _Run:
             keys |= _by_reference(session.keys({"key-reference": reference}))
         return keys
 
-    def _record_failure(self, name: str, error: HsmctlError) -> HsmctlError:
+    def _record_failure(self, hsm_id: str, error: HsmctlError) -> HsmctlError:
         """Record a failure, which stops the other readings, and return the first one."""
         fix = error.hint if isinstance(error, Denied) else _USE_LOGIN
-        self._failures.append(Unreachable(name, str(error), fix))
+        self._failures.append(Unreachable(hsm_id, str(error), fix))
         return self._failures[0]
 
     def _stop_after_failure(self) -> None:

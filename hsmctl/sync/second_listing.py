@@ -1,4 +1,9 @@
-"""Lists keys that differ a second time: a listing also catches keys that are just being made, changed or deleted."""
+"""Lists inconsistent keys again after a pause, so that a passing difference is not reported.
+
+cloudhsm-cli reports a key as `inconsistent` if the HSMs disagree about it. That is also true for a moment while a key
+is being created, changed or deleted. So `key_listing.py` passes each user's first listing through
+`refresh_differing_keys`. On a busy cluster, a `CopyWait` extends the pause for keys that may be new.
+"""
 
 from __future__ import annotations
 
@@ -19,16 +24,17 @@ if TYPE_CHECKING:
 _logger = logging.getLogger(__name__)
 _PAUSE_SECONDS = 3.0
 _MOST_SINGLE_KEYS = 20
-"""If more keys differ, all keys are listed again."""
+"""Up to this many keys are queried one by one; if more differ, all keys are listed again."""
 _COPY_SECONDS = 40.0
 """The longest wait for keys that may be new. It also delays the report of a lost key."""
 
 
 @dataclass(frozen=True, slots=True)
 class CopyWait:
-    """Tells a listing to wait for keys of which only time can show whether they are new or lost."""
+    """Tells a listing to keep polling keys of unknown age: a new key soon reaches every HSM, a lost one does not."""
 
     is_needed_for: Callable[[ReportedKey], bool]
+    """Returns whether to wait for this key."""
     deadline: float | None
     """The monotonic time at which the listing must have ended."""
 
@@ -46,23 +52,28 @@ def listed_again(
     connection: Connection,
     wait: CopyWait | None = None,
 ) -> tuple[Sequence[ReportedKey], int | None]:
-    """Return the listing and its total, with the keys that differ as they are after a pause, and without deleted ones.
+    """Return the listing with its inconsistent keys read again after a pause, and the corrected total.
 
-    If a later listing fails, the one before it stands.
+    Keys that were deleted meanwhile are dropped. If a later listing fails, the one before it is returned.
+
+    Args:
+        keys: The first listing.
+        total: The number of keys that cloudhsm-cli announced with it; None if it gave none.
+        wait: Says which keys to poll further; without it, keys are read again only once.
     """
     if (total or 0) > len(keys):  # keys that came or went have shifted the pages
         with suppress(HsmctlError):
             keys, total = session.keys()
     clock = connection.clock
     wait_ends_at = wait.ends_at(clock.monotonic()) if wait else 0.0
-    remaining = keys
+    current_keys = keys
     references = {key.reference for key in keys if _differs(key)}
     pause = min(_PAUSE_SECONDS, connection.poll_interval)
     while references:
         clock.sleep(pause)
         began = clock.monotonic()
         try:
-            remaining = _with_current_keys(session, remaining, references)
+            current_keys = _with_current_keys(session, current_keys, references)
         except HsmctlError as error:
             _logger.info("keys were not listed again: %s", error)
             break
@@ -70,15 +81,15 @@ def listed_again(
         round_seconds = pause + clock.monotonic() - began
         if wait is None or clock.monotonic() + round_seconds > wait_ends_at:
             break
-        references = {key.reference for key in remaining if key.coverage == INCONSISTENT and wait.is_needed_for(key)}
+        references = {key.reference for key in current_keys if key.coverage == INCONSISTENT and wait.is_needed_for(key)}
     if total is None:
-        return remaining, None
-    return remaining, total - (len(keys) - len(remaining))
+        return current_keys, None
+    return current_keys, total - (len(keys) - len(current_keys))
 
 
 def _with_current_keys(session: CliSession, keys: Sequence[ReportedKey], references: set[str]) -> list[ReportedKey]:
-    """Return the keys, with those of these references as they are now."""
-    later_keys = {key.reference: key for key in _listed(session, sorted(references))}
+    """Return the keys with those of these references read again, and without those that are gone."""
+    later_keys = {key.reference: key for key in _list_by_reference(session, sorted(references))}
     remaining = []
     for key in keys:
         if key.reference not in references:
@@ -88,7 +99,7 @@ def _with_current_keys(session: CliSession, keys: Sequence[ReportedKey], referen
     return remaining
 
 
-def _listed(session: CliSession, references: Sequence[str]) -> Sequence[ReportedKey]:
+def _list_by_reference(session: CliSession, references: Sequence[str]) -> Sequence[ReportedKey]:
     """Return the keys with these references, and perhaps others."""
     if len(references) <= _MOST_SINGLE_KEYS:
         keys = [key for reference in references for key in session.keys({"key-reference": reference})[0]]
@@ -100,4 +111,5 @@ def _listed(session: CliSession, references: Sequence[str]) -> Sequence[Reported
 
 
 def _differs(key: ReportedKey) -> bool:
+    """Return whether the HSMs disagree about the key's existence, attributes, owners or sharing."""
     return bool(key.differing) or INCONSISTENT in (key.coverage, *key.owners.values(), *key.shared.values())

@@ -1,6 +1,12 @@
-"""The evidence file for AWS Support: which keys differ on which replica, without the names of keys and users.
+"""Writes the JSON file of `sync evidence`, which an operator attaches to an AWS Support case.
 
-Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
+The file says which keys differ on which HSM or token (a replica), and has the cluster's state and the recent checks. It
+is made from either kind of sync check: a `Report` compares replicas directly, and a `CoverageReport` judges a real
+cluster by CloudWatch and cloudhsm-cli. Both give the same layout, in which `cells` is a key's state on each replica and
+`drift` names the attributes that differ.
+
+The file leaves the company, so keys are numbered unless names are requested, and users are not named. It contains no
+certificate, no key value and no account id.
 """
 
 from __future__ import annotations
@@ -56,18 +62,19 @@ class EvidenceFile:
 
 
 def write(file: Path, report: Report | CoverageReport, facts: EvidenceFacts, *, names: bool) -> EvidenceFile:
-    """Write the file. `names` includes labels and ids of the keys.
+    """Write the file, and return its checksum and the number of keys in it.
 
-    Raises:
-        UsageError: the file exists.
-        Denied: it cannot be written there.
+    Raises UsageError if the file exists, and Denied if it cannot be written there.
+
+    Args:
+        with_names: Whether to include the labels and ids of the keys.
     """
     if isinstance(report, Report):
-        keys = list(_keys(report, names=names))
-        check_fields = _comparison(report)
+        keys = list(_compared_key_entries(report, names=names))
+        check_fields = _comparison_fields(report)
     else:
-        keys = list(_reported_keys(report, names=names))
-        check_fields = _coverage(report)
+        keys = list(_reported_key_entries(report, names=names))
+        check_fields = _coverage_fields(report)
     content = json.dumps(encoded(_document(check_fields, facts, keys)), indent=1).encode() + b"\n"
     write_output(file, EVIDENCE_FILE, content)
     return EvidenceFile(sha256=hashlib.sha256(content).hexdigest(), keys=len(keys))
@@ -82,26 +89,26 @@ def _document(
         "made_at": facts.at,
         "environment": facts.environment,
         "region": facts.region or None,
-        "clusters": [_cluster(cluster) for cluster in facts.clusters],
+        "clusters": [_cluster_entry(cluster) for cluster in facts.clusters],
         **check_fields,
         "keys": keys,
-        "history": [_past_check(check) for check in facts.history],
+        "history": [_past_check_entry(check) for check in facts.history],
     }
 
 
-def _comparison(report: Report) -> Mapping[str, object]:
-    """Return a comparison of replicas. Its sentence names crypto users, so it is not included."""
+def _comparison_fields(report: Report) -> Mapping[str, object]:
+    """Return the file's fields for a comparison of replicas, without its sentence, which names crypto users."""
     return {
         "verdict": report.verdict,
         "says": f"{report.verdict}: {counted(len(report.differences), 'differing key')}",
         "reads": report.reads,
         "scope": {"visible": report.scope.visible, "total": report.scope.total, "full": report.scope.full},
-        "replicas": [_replica(reading) for reading in report.readings],
+        "replicas": [_replica_entry(reading) for reading in report.readings],
     }
 
 
-def _coverage(report: CoverageReport) -> Mapping[str, object]:
-    """Return a real cluster's evidence. Sentences can name keys, users and hosts, so none is included."""
+def _coverage_fields(report: CoverageReport) -> Mapping[str, object]:
+    """Return the file's fields for a real cluster, without sentences, which can name keys, users and hosts."""
     evidence = report.evidence
     counts = evidence.series.get(KEY_METRIC, {})
     total = max(evidence.counts.get(KEY_METRIC, {}).values(), default=None)
@@ -123,11 +130,11 @@ def _coverage(report: CoverageReport) -> Mapping[str, object]:
             }
             for hsm in report.hsms
         ],
-        "other_problems": [_location(problem) for problem in report.problems if not problem.references],
+        "other_problems": [_location_fields(problem) for problem in report.problems if not problem.references],
     }
 
 
-def _reported_keys(report: CoverageReport, *, names: bool) -> Iterator[Mapping[str, object]]:
+def _reported_key_entries(report: CoverageReport, *, names: bool) -> Iterator[Mapping[str, object]]:
     """Yield the keys that cloudhsm-cli reports as inconsistent, numbered; the halves of a pair are two."""
     keys_by_reference = {key.reference: key for key in report.evidence.known_keys}
     problem_keys = (
@@ -147,7 +154,7 @@ def _reported_keys(report: CoverageReport, *, names: bool) -> Iterator[Mapping[s
             "held": {},
             "reference": key.reference,
             "coverage": key.coverage,
-            **_location(finding),
+            **_location_fields(finding),
             "evidence": [clue for clue in finding.clues if clue.source in ("CloudWatch", "audit log")],
         }
 
@@ -160,7 +167,8 @@ def _key_id(key: ReportedKey) -> str:
     return str(key.attributes.get("id", "")).removeprefix("0x")
 
 
-def _location(finding: CoverageFinding) -> Mapping[str, object]:
+def _location_fields(finding: CoverageFinding) -> Mapping[str, object]:
+    """Return the fields that say on which HSMs a finding is, how certain that is, and since when."""
     return {
         "kind": finding.kind,
         "cause": finding.cause or None,
@@ -171,7 +179,7 @@ def _location(finding: CoverageFinding) -> Mapping[str, object]:
     }
 
 
-def _replica(reading: Reading) -> Mapping[str, object]:
+def _replica_entry(reading: Reading) -> Mapping[str, object]:
     """Return one replica: the number of its keys, or why it could not be read."""
     replica = reading.replica
     outcome = reading.outcome
@@ -190,7 +198,7 @@ def _replica(reading: Reading) -> Mapping[str, object]:
     }
 
 
-def _cluster(cluster: Cluster) -> Mapping[str, object]:
+def _cluster_entry(cluster: Cluster) -> Mapping[str, object]:
     """Return the cluster and its HSMs as AWS identifies them, without certificates and tags."""
     return {
         "cluster_id": cluster.cluster_id,
@@ -211,7 +219,7 @@ def _cluster(cluster: Cluster) -> Mapping[str, object]:
     }
 
 
-def _keys(report: Report, *, names: bool) -> Iterator[Mapping[str, object]]:
+def _compared_key_entries(report: Report, *, names: bool) -> Iterator[Mapping[str, object]]:
     """Yield the keys that differ or are still changing, numbered."""
     replicas = [reading.replica.name for reading in report.readings]
     for number, row in enumerate((*report.differences, *report.unsettled), 1):
@@ -225,15 +233,16 @@ def _keys(report: Report, *, names: bool) -> Iterator[Mapping[str, object]]:
             "algorithm": row.algorithm,
             "cells": dict(zip(replicas, row.cells, strict=True)),
             "drift": row.drift,
-            "held": dict(zip(replicas, map(_holding, _holdings(row)), strict=True)),
+            "held": dict(zip(replicas, map(_holding_entries, _holdings(row)), strict=True)),
         }
 
 
 def _holdings(row: ComparedKey) -> Sequence[tuple[Key, ...]]:
+    """Return the copies of the key on each replica; empty ones if the comparison did not keep them."""
     return row.holdings or [() for _ in row.cells]
 
 
-def _holding(holding: tuple[Key, ...]) -> list[Mapping[str, object]]:
+def _holding_entries(holding: tuple[Key, ...]) -> list[Mapping[str, object]]:
     """Return what one replica holds: attributes, and a short hash that shows which copies are equal."""
     return [
         {
@@ -251,7 +260,7 @@ def _short_hash(key: Key) -> str | None:
     return hashlib.sha256(key.material.digest).hexdigest()[:8]
 
 
-def _past_check(check: PastCheck) -> Mapping[str, object]:
+def _past_check_entry(check: PastCheck) -> Mapping[str, object]:
     """Return an earlier check without the names of its keys."""
     return {
         "at": check.at,

@@ -1,1 +1,1 @@
-"""The commands of sync."""
+"""The `hsmctl sync` commands and their output. `sync.py` defines the group and `sync check`."""

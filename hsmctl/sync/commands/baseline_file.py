@@ -1,4 +1,10 @@
-"""The baseline file that `sync check --save-baseline` writes and `--baseline` reads. It holds no secret."""
+"""Reads and writes the JSON file of `sync check --baseline` and `--save-baseline`.
+
+A baseline is the list of keys at one time. A later check compares with it to notice a key that every HSM has lost. Each
+key is stored with its identity (class, id and label) and its fingerprints (`Material`), such as a check value or a
+digest of the public key. `keys` are those that the configured user saw, and `further_keys` those that only other crypto
+users saw. The file holds no secret.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +29,7 @@ _HINT = "create one: " + Command("sync check", cluster=SAME_CLUSTER, options={"-
 BASELINE_FILE = FileKind(
     earlier=rb'\{\s*"schema": ?"hsmctl/sync\.baseline@', mode=0o600, updated=True, makes_folder=True
 )
+"""How the file is written. `earlier` recognizes an older baseline, which may be replaced."""
 
 
 def load(path: Path) -> Baseline:
@@ -40,9 +47,9 @@ def load(path: Path) -> Baseline:
         further_keys = dict(document.get("further_keys", {}))
         return Baseline(
             taken_at=datetime.fromisoformat(document["taken_at"]),
-            keys=dict(map(_key, document["keys"])),
+            keys=dict(map(_parse_key_entry, document["keys"])),
             user=str(document.get("user", "")),
-            further_keys={user: dict(map(_key, entries)) for user, entries in further_keys.items()},
+            further_keys={user: dict(map(_parse_key_entry, entries)) for user, entries in further_keys.items()},
         )
     except FileNotFoundError as error:
         raise Conflict(str(path), "no such file", _HINT) from error
@@ -62,13 +69,14 @@ def save(path: Path, baseline: Baseline) -> None:
         "schema": _SCHEMA,
         "taken_at": encoded(baseline.taken_at),
         "user": baseline.user,
-        "keys": list(_entries(baseline.keys)),
-        "further_keys": {user: list(_entries(keys)) for user, keys in baseline.further_keys.items()},
+        "keys": list(_key_entries(baseline.keys)),
+        "further_keys": {user: list(_key_entries(keys)) for user, keys in baseline.further_keys.items()},
     }
     write_output(path, BASELINE_FILE, json.dumps(document, indent=1).encode() + b"\n")
 
 
-def _entries(keys: KeyValues) -> Iterator[Mapping[str, object]]:
+def _key_entries(keys: KeyValues) -> Iterator[Mapping[str, object]]:
+    """Yield the JSON object of each key, with its id, label and digests in hex."""
     for identity, materials in keys.items():
         fingerprints = [
             {"kind": material.kind.value, "by": material.by, "digest": material.digest.hex()}
@@ -82,7 +90,8 @@ def _entries(keys: KeyValues) -> Iterator[Mapping[str, object]]:
         }
 
 
-def _key(entry: Mapping[str, Any]) -> tuple[Identity, frozenset[Material]]:
+def _parse_key_entry(entry: Mapping[str, Any]) -> tuple[Identity, frozenset[Material]]:
+    """Return the identity and the fingerprints in one key's JSON object."""
     identity = Identity(ObjectClass(entry["class"]), bytes.fromhex(entry["id"]), bytes.fromhex(entry["label"]))
     fingerprints = (
         Material(MaterialKind(fingerprint["kind"]), bytes.fromhex(fingerprint["digest"]), str(fingerprint["by"]))

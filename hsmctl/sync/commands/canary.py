@@ -1,4 +1,9 @@
-"""`sync canary`: create a test key and measure how fast it reaches every HSM."""
+"""Defines `sync canary`, which creates a test key (a canary) and measures how fast it reaches every HSM.
+
+The service `Canaries` does the work; this file turns its result into text, JSON and a result for monitoring systems. A
+replica is an HSM or PKCS#11 token whose keys can be read separately. A canary's `coverage` is cloudhsm-cli's answer to
+whether every HSM has the key, which is needed if one token stands for a whole cluster.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +31,10 @@ from hsmctl.token.rules.replica import Replica
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncCanary:
-    """The result of a run."""
+    """The JSON document of `sync canary`."""
 
     says: str
+    """The result in one line."""
     exit: int
     canaries: tuple[Canary, ...]
     cleared: tuple[str, ...]
@@ -57,39 +63,44 @@ def canary_sync(session: Session, cluster: str | None, count: int, crypto_user: 
         raise Denied("sync canary", "the context does not allow test keys", config_set({"canary": "true"}))
     session.check_account(cluster)
     replicas = key_replicas(session, cluster, crypto_user)
-    of_cluster = [replica for replica in replicas if replica.cluster_id == cluster] or replicas
+    cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster] or replicas
     with limited_by(TimeLimit(typed=current_limit().typed)):  # each key has the whole limit
-        run = connection.use(Canaries).run(as_crypto_user(of_cluster, crypto_user), count=count, seconds=seconds_left())
-    answer = _document(run, of_cluster)
+        run = connection.use(Canaries).run(
+            as_crypto_user(cluster_replicas, crypto_user), count=count, seconds=seconds_left()
+        )
+    answer = _document(run, cluster_replicas)
     return session.show(CANARY, answer, code=answer.exit)
 
 
 def _document(run: CanaryRun, replicas: Sequence[Replica]) -> SyncCanary:
+    """Summarize a run. The exit code is 1 if a key was late, and 6 if one is left over or cloudhsm-cli failed."""
     has_hsms = any(replica.cluster_id or is_cloudhsm(replica) for replica in replicas)
-    slow = [canary for canary in run.canaries if canary.late]
-    unknown = [canary.coverage for canary in run.canaries if canary.coverage and canary.coverage.everywhere is None]
-    failed = run.left or any(coverage.asked for coverage in unknown)
-    if slow:
+    late_canaries = [canary for canary in run.canaries if canary.late]
+    unknown_coverages = [
+        canary.coverage for canary in run.canaries if canary.coverage and canary.coverage.everywhere is None
+    ]
+    is_incomplete = run.left or any(coverage.asked for coverage in unknown_coverages)
+    if late_canaries:
         code = ExitCode.NO
-    elif failed:
+    elif is_incomplete:
         code = ExitCode.PARTIAL
     else:
         code = ExitCode.OK
-    says = [f"{counted(len(run.canaries), 'test key')} created"]
-    if slow:
-        says.append(f"{len(slow)} did not reach every {'HSM' if has_hsms else 'token'} in time")
-    elif unknown:
-        says.append(unknown[0].says)
+    phrases = [f"{counted(len(run.canaries), 'test key')} created"]
+    if late_canaries:
+        phrases.append(f"{len(late_canaries)} did not reach every {'HSM' if has_hsms else 'token'} in time")
+    elif unknown_coverages:
+        phrases.append(unknown_coverages[0].says)
     elif not has_hsms:
         names = ", ".join(replica.name for replica in replicas)
-        says.append(f"listed by token {names} within {_slowest(run):.1f} s; no cluster was tested")
+        phrases.append(f"listed by token {names} within {_longest_seconds(run):.1f} s; no cluster was tested")
     else:
-        hsm = "ACTIVE HSM" if run.joining else "HSM"
-        says.append(f"on every {hsm} within {_slowest(run):.1f} s")
+        hsm_noun = "ACTIVE HSM" if run.joining else "HSM"
+        phrases.append(f"on every {hsm_noun} within {_longest_seconds(run):.1f} s")
     if run.left:
-        says.append(f"{len(run.left)} not destroyed")
+        phrases.append(f"{len(run.left)} not destroyed")
     return SyncCanary(
-        says="; ".join(says),
+        says="; ".join(phrases),
         exit=code,
         canaries=run.canaries,
         cleared=run.cleared,
@@ -97,7 +108,7 @@ def _document(run: CanaryRun, replicas: Sequence[Replica]) -> SyncCanary:
     )
 
 
-def _slowest(run: CanaryRun) -> float:
+def _longest_seconds(run: CanaryRun) -> float:
     return max((canary.seconds or 0.0 for canary in run.canaries), default=0.0)
 
 
@@ -133,7 +144,8 @@ def _duration(canary: Canary) -> str:
     return f"{canary.seconds:.1f} s"
 
 
-def _check(answer: SyncCanary) -> Check:
+def _monitoring_check(answer: SyncCanary) -> Check:
+    """Return the result for a monitoring system, with one case for each test key."""
     level = {ExitCode.OK: Level.OK, ExitCode.NO: Level.CRITICAL}.get(ExitCode(answer.exit), Level.WARNING)
     figures = {"canaries": len(answer.canaries), "left": len(answer.left)}
     cases = [_case(number, canary, level) for number, canary in enumerate(answer.canaries, 1)]
@@ -141,6 +153,7 @@ def _check(answer: SyncCanary) -> Check:
 
 
 def _case(number: int, canary: Canary, run_level: Level) -> Case:
+    """Return the monitoring case of one test key. If its replication time is unknown, it gets the run's level."""
     level = run_level
     seconds = {}
     if canary.seconds is not None:
@@ -160,7 +173,7 @@ CANARY: View[SyncCanary] = View(
     lines=_lines,
     names=lambda answer: [row.label for row in answer.canaries],
     items=lambda answer: answer.canaries,
-    check=_check,
+    check=_monitoring_check,
 )
 
 verbs = (canary_sync,)

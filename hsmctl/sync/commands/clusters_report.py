@@ -1,4 +1,9 @@
-"""The answer of `sync check --all-clusters`: a row for each cluster, and the worst of their results."""
+"""Builds and prints the answer of `sync check --all-clusters`: a row for each cluster, and the worst result.
+
+A cluster is either skipped, or failed with an error, or has one of two kinds of result. `coverage` is the usual one,
+which is judged from CloudWatch's counts and cloudhsm-cli's reports. `comparison` exists if the HSMs were read one by
+one. The view `CLUSTERS` renders the report as text, as JSON, or as a `Check` for Nagios and JUnit.
+"""
 
 from __future__ import annotations
 
@@ -43,15 +48,16 @@ class ClusterRow:
     cluster_id: str
     name: str | None
     verdict: str
-    """That of `sync check`, or skipped."""
+    """The verdict of `sync check`, or `skipped`."""
     exit: int
     says: str
+    """The result as a sentence."""
     hint: str | None = None
     """What to do if the check could not run."""
     coverage: Coverage | None = None
-    """Its evidence, as in sync.coverage@1."""
+    """The cluster's evidence, in the format sync.coverage@1; null unless it was judged by that."""
     comparison: SyncReport | None = None
-    """As in sync.check@1, if its HSMs were read one by one."""
+    """The comparison of its HSMs, in the format sync.check@1; null unless they were read one by one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,9 +65,10 @@ class ClustersReport:
     """Holds the results of all clusters of a context."""
 
     verdict: str
-    """That of the worst cluster, as is the exit code."""
+    """The verdict of the worst cluster, which also gives the exit code."""
     exit: int
     says: str
+    """How many clusters passed, failed or were skipped."""
     clusters: tuple[ClusterRow, ...]
     """Worst first."""
 
@@ -112,6 +119,7 @@ def _lines(report: ClustersReport, page: Page) -> Iterator[str]:
 
 
 def _cluster_lines(row: ClusterRow, page: Page) -> Iterator[str]:
+    """Yield the default output for one cluster: one line if it passed, else its problems."""
     name = page.clusters.short(row.cluster_id)
     if row.coverage is None:
         if row.comparison and row.exit:
@@ -119,17 +127,18 @@ def _cluster_lines(row: ClusterRow, page: Page) -> Iterator[str]:
         else:
             yield from _result_lines(row, page)
         return
-    unchecked = unchecked_keys(row.coverage)
+    unchecked_note = unchecked_keys(row.coverage)
     has_problems = bool(row.exit and row.coverage.findings)
     if not has_problems:
-        yield f"{_mark(row).glyph} {name}: {row.coverage.says}. {unchecked}".strip()
+        yield f"{_mark(row).glyph} {name}: {row.coverage.says}. {unchecked_note}".strip()
     if has_problems or row.coverage.skipped_hosts or _has_unequal_counts(row):
         yield from coverage_problem_lines(row.coverage, page)
-    if has_problems and unchecked:
-        yield f"{Mark.UNPROVEN.glyph} {name}: {unchecked}"
+    if has_problems and unchecked_note:
+        yield f"{Mark.UNPROVEN.glyph} {name}: {unchecked_note}"
 
 
 def _result_lines(row: ClusterRow, page: Page) -> Iterator[str]:
+    """Yield a cluster's result in one line, and the next step if the check could not run."""
     yield f"{_mark(row).glyph} {page.clusters.short(row.cluster_id)}: " + row.says + "."
     if row.hint:
         yield from advice_lines("  next: ", row.hint)
@@ -153,6 +162,7 @@ def _has_unequal_counts(row: ClusterRow) -> bool:
 
 
 def _mark(row: ClusterRow) -> Mark:
+    """Return the symbol of a row. A good verdict loses its tick if an unmet requirement made the check fail."""
     if row.verdict == _SKIPPED:
         return Mark.UNPROVEN
     mark = SyncVerdict(row.verdict).mark
@@ -173,23 +183,24 @@ def _row_check(row: ClusterRow) -> Check:
     return replace(check, level=max(check.level, Level.WARNING))
 
 
-def _check(report: ClustersReport) -> Check:
+def _monitoring_check(report: ClustersReport) -> Check:
+    """Return one result for a monitoring system: the worst level, and the cases of all clusters."""
     cases = []
     levels = []
     sentences = []
-    keys = 0
+    key_count = 0
     for row in report.clusters:
         check = _row_check(row)
         cases.append(Case(labels={"cluster": row.cluster_id}, level=check.level, says=check.says))
         cases += [replace(case, labels={"cluster": row.cluster_id, **case.labels}) for case in check.cases]
         levels.append(check.level)
-        keys += check.figures.get("keys", 0)
+        key_count += check.figures.get("keys", 0)
         if row.exit or not report.exit:
             sentences.append(f"{row.name or row.cluster_id}: {check.says}")
     return Check(
         level=min(levels, key=_WORST_LEVEL_FIRST.index),
         says="; ".join((report.says, *sentences[:_MOST_IN_LINE])),
-        figures={"clusters": len(levels), "failed": len(levels) - levels.count(Level.OK), "keys": keys},
+        figures={"clusters": len(levels), "failed": len(levels) - levels.count(Level.OK), "keys": key_count},
         cases=cases,
     )
 
@@ -200,5 +211,5 @@ CLUSTERS: View[ClustersReport] = View(
     lines=_lines,
     names=lambda report: [row.cluster_id for row in report.clusters if row.exit],
     items=lambda report: report.clusters,
-    check=_check,
+    check=_monitoring_check,
 )

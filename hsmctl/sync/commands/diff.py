@@ -1,4 +1,11 @@
-"""`sync diff`: compare two replicas or two clusters, for example before a migration or a recovery in another region."""
+"""Defines `sync diff`, which compares two clusters, HSMs or tokens, for example before a migration.
+
+Each argument is a side. A side consists of one or more replicas, that is HSMs or PKCS#11 tokens that are read
+separately; a `Reading` is one replica's keys or its error. The keys of each side are merged and then compared. If both
+sides are clusters, their settings, users and policies are compared too; the output calls these facts.
+
+A grade says how a result is known: `proved` cryptographically, or `reported` by AWS or the HSM.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +57,7 @@ class SideRow:
     name: str
     replicas: tuple[str, ...]
     keys: int | None
-    """Null if none of its replicas could be read."""
+    """The number of the side's keys; null if none of its replicas could be read."""
     torn: bool
     """Whether its own replicas disagree; `sync check` shows how."""
     unread: tuple[str, ...]
@@ -69,11 +76,11 @@ class DifferentKeyRow:
     key_id: bytes
     algorithm: str
     found: str
-    """only first, only second, different, or attributes."""
+    """How the key differs: `only first`, `only second`, `different` (in its value) or `attributes`."""
     drift: tuple[str, ...]
     """The attributes that differ."""
     renamed: str | None
-    """The name of the same key on the other side."""
+    """The name under which the other side has a key with the same value; null if it has none."""
     grade: str
     """proved or reported."""
 
@@ -91,16 +98,17 @@ class UncomparedKeyRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FactRow:
-    """One comparison besides keys."""
+    """One setting, user or policy of both clusters."""
 
     kind: str
     """cluster, cluster CA, user, quorum, trust anchor or mTLS."""
     what: str
+    """The name of the setting, user or policy."""
     first: str | None
-    """Null if unknown; a dash if this side has no such thing."""
+    """The first side's value; null if unknown, and a dash if that side has no such thing."""
     second: str | None
     same: bool | None
-    """Null if unknown."""
+    """Whether both values are equal; null if one is unknown."""
     grade: str
 
 
@@ -109,6 +117,7 @@ class SyncDiff:
     """The differences between two sides."""
 
     says: str
+    """The result with its numbers, in one line."""
     exit: int
     first: SideRow
     second: SideRow
@@ -117,10 +126,11 @@ class SyncDiff:
     same: int
     """Keys whose values were compared and are equal."""
     proved: int
-    """Those of `same` that were verified cryptographically; the others have equal check values or moduli."""
+    """How many of the `same` keys were verified cryptographically; the others have equal check values or moduli."""
     deep: bool
     not_compared: tuple[UncomparedKeyRow, ...]
     keys: tuple[DifferentKeyRow, ...]
+    """The keys that differ."""
     facts: tuple[FactRow, ...]
     """Only for clusters; empty if one side is a single replica."""
 
@@ -155,22 +165,23 @@ def diff_sync(session: Session, first: str, second: str, *, deep: bool, yes: boo
     request = SyncRequest(names=names, reads_tokens=True, deep=deep, confirmed=yes, command=command)
     target = TypedTarget(session, None)
     report = session.connection.use(SyncChecks).compare(target, request, target.show_progress).report
-    sides = tuple([reading for reading in report.readings if _of_side(reading, name)] for name in names)
+    sides = tuple([reading for reading in report.readings if _belongs_to_side(reading, name)] for name in names)
     difference = compare_sides(names, (sides[0], sides[1]))
-    settings, warnings = _facts(session, names, sides)
+    settings, warnings = _compare_cluster_settings(session, names, sides)
     answer = _document(difference, report, sides, settings, deep=deep)
     return session.show(DIFF, answer, warnings=(*report.unread_keys, *warnings), code=answer.exit)
 
 
-def _of_side(reading: Reading, name: str) -> bool:
+def _belongs_to_side(reading: Reading, name: str) -> bool:
+    """Return whether a reading is of the side with this name: a replica, a cluster id, or `NAME=ADDRESS`."""
     replica = reading.replica
     if name in (replica.name, replica.cluster_id):
         return True
     return "=" in name and replica.name == name.partition("=")[0]  # NAME=ADDRESS
 
 
-def _cluster(name: str, side: Sequence[Reading]) -> str:
-    """The id of the cluster that this side is; empty if it is one HSM or another token."""
+def _cluster_id_of_side(name: str, side: Sequence[Reading]) -> str:
+    """Return the id of the cluster that a side stands for; empty if the side is one HSM or another token."""
     cluster_ids = {reading.replica.cluster_id for reading in side}
     if name in cluster_ids:
         return name
@@ -180,11 +191,14 @@ def _cluster(name: str, side: Sequence[Reading]) -> str:
     return ""
 
 
-def _facts(
+def _compare_cluster_settings(
     session: Session, names: Sequence[str], sides: Sequence[Sequence[Reading]]
 ) -> tuple[Sequence[ComparedSetting], Sequence[str]]:
-    """The comparisons of two clusters besides keys, and warnings about what is unknown."""
-    first, second = map(_cluster, names, sides)
+    """Compare the settings, users and policies of both sides; nothing unless both are clusters.
+
+    The second value has warnings about what could not be read.
+    """
+    first, second = map(_cluster_id_of_side, names, sides)
     if not (first and second):
         return (), ()
     connection = session.connection
@@ -215,26 +229,26 @@ def _document(
     deep: bool,
 ) -> SyncDiff:
     first, second = (
-        _side(reading, side, difference, report)
+        _side_row(reading, side, difference, report)
         for reading, side in zip(difference.report.readings, sides, strict=True)
     )
-    keys = tuple(map(_key, difference.report.differences))
-    unlike = sum(setting.same is False for setting in settings)
-    unknown = sum(setting.same is None for setting in settings)
-    says = _says(difference, unlike, unknown)
-    if left_out := sorted({user for scope in report.key_scopes.values() for user in scope.open_users}):
-        says += f"; the keys of {user_names(left_out)} not compared"
-    unread = len(first.unread) + len(second.unread) + len(report.unread_keys)
+    keys = tuple(map(_different_key_row, difference.report.differences))
+    different_settings = sum(setting.same is False for setting in settings)
+    unknown_settings = sum(setting.same is None for setting in settings)
+    says = _summary(difference, different_settings, unknown_settings)
+    if unlisted_users := sorted({user for scope in report.key_scopes.values() for user in scope.open_users}):
+        says += f"; the keys of {user_names(unlisted_users)} not compared"
+    unread_count = len(first.unread) + len(second.unread) + len(report.unread_keys)
     return SyncDiff(
         says=says,
-        exit=_exit(difference.report.exit_code, unlike, unknown + unread),
+        exit=_exit_code(difference.report.exit_code, different_settings, unknown_settings + unread_count),
         first=first,
         second=second,
         common=len(difference.report.rows) - len(keys),
         same=len(difference.same),
         proved=sum(row.proved for row in difference.same),
         deep=deep,
-        not_compared=tuple(map(_uncompared, difference.uncompared)),
+        not_compared=tuple(map(_uncompared_key_row, difference.uncompared)),
         keys=keys,
         facts=tuple(
             FactRow(
@@ -250,17 +264,17 @@ def _document(
     )
 
 
-def _exit(keys: ExitCode, unlike: int, unknown: int) -> ExitCode:
-    """The exit code of the keys, unless another comparison is worse."""
-    if unlike and keys in (ExitCode.OK, ExitCode.PARTIAL):
+def _exit_code(keys_code: ExitCode, different_settings: int, unknown_count: int) -> ExitCode:
+    """Return the exit code of the key comparison, made worse by settings that differ or by anything unknown."""
+    if different_settings and keys_code in (ExitCode.OK, ExitCode.PARTIAL):
         return ExitCode.NO
-    if unknown and keys is ExitCode.OK:
+    if unknown_count and keys_code is ExitCode.OK:
         return ExitCode.PARTIAL
-    return keys
+    return keys_code
 
 
-def _says(difference: Difference, different_settings: int, unknown_settings: int) -> str:
-    """The result with its numbers, in one line."""
+def _summary(difference: Difference, different_settings: int, unknown_settings: int) -> str:
+    """Return the result with its numbers, in one line."""
     if difference.report.unreadable:
         return difference.report.words
     first, second = (reading.replica.name for reading in difference.report.readings)
@@ -269,19 +283,20 @@ def _says(difference: Difference, different_settings: int, unknown_settings: int
         f"only on {second}": len(difference.only_second),
         "different": len(difference.unlike),
     }
-    says = [f"{counted(count, 'key')} {words}" for words, count in counts.items() if count]
+    phrases = [f"{counted(count, 'key')} {words}" for words, count in counts.items() if count]
     if different_settings:
-        says.append(f"{counted(different_settings, 'other setting')} different")
+        phrases.append(f"{counted(different_settings, 'other setting')} different")
     if unknown_settings:
-        says.append(f"{counted(unknown_settings, 'other setting')} unknown")
+        phrases.append(f"{counted(unknown_settings, 'other setting')} unknown")
     if difference.same:
-        says.append(f"{counted(len(difference.same), 'key')} the same")
+        phrases.append(f"{counted(len(difference.same), 'key')} the same")
     if difference.uncompared:
-        says.append(f"{counted(len(difference.uncompared), 'key')} not compared")
-    return "; ".join(says) or "no keys on either side"
+        phrases.append(f"{counted(len(difference.uncompared), 'key')} not compared")
+    return "; ".join(phrases) or "no keys on either side"
 
 
-def _side(reading: Reading, side: Sequence[Reading], difference: Difference, report: Report) -> SideRow:
+def _side_row(reading: Reading, side: Sequence[Reading], difference: Difference, report: Report) -> SideRow:
+    """Return the row of one side, from its merged `reading` and the readings of its replicas in `side`."""
     name = reading.replica.name
     outcome = reading.outcome
     keys = None if isinstance(outcome, Failed) else len(outcome.value.keys)
@@ -295,7 +310,7 @@ def _side(reading: Reading, side: Sequence[Reading], difference: Difference, rep
     )
 
 
-def _uncompared(row: ComparedKey) -> UncomparedKeyRow:
+def _uncompared_key_row(row: ComparedKey) -> UncomparedKeyRow:
     return UncomparedKeyRow(
         object_class=row.identity.object_class,
         label=text(row.identity.label),
@@ -305,7 +320,7 @@ def _uncompared(row: ComparedKey) -> UncomparedKeyRow:
     )
 
 
-def _key(row: ComparedKey) -> DifferentKeyRow:
+def _different_key_row(row: ComparedKey) -> DifferentKeyRow:
     identity = row.identity
     renamed = str(row.renamed) if row.renamed else None
     return DifferentKeyRow(
@@ -345,9 +360,9 @@ def _lines(diff: SyncDiff, page: Page) -> Iterator[str]:
         yield from _key_table(diff, page)
     if _clone_lacks_keys(diff):
         yield ""
-        ends = {"--from": diff.first.name, "--to": diff.second.name}
+        cluster_options = {"--from": diff.first.name, "--to": diff.second.name}
         yield "To copy what the clone lacks: " + Command(
-            "key copy", cluster=None, options={"--replicate": True, **ends}
+            "key copy", cluster=None, options={"--replicate": True, **cluster_options}
         )
     if shown_facts := [fact for fact in diff.facts if page.wide or not fact.same]:
         yield ""
@@ -355,12 +370,16 @@ def _lines(diff: SyncDiff, page: Page) -> Iterator[str]:
 
 
 def _clone_lacks_keys(diff: SyncDiff) -> bool:
-    """Whether the sides are clusters with one cluster certificate, and the second lacks keys of the first."""
+    """Return whether the second side lacks keys of the first, and is a clone of it.
+
+    Clusters with the same cluster certificate are clones: one was restored from a backup of the other.
+    """
     are_clones = any(fact.kind == SettingKind.CA and fact.same and fact.first != ABSENT for fact in diff.facts)
     return are_clones and any(row.found == "only first" and not row.renamed for row in diff.keys)
 
 
 def _mark(diff: SyncDiff) -> Mark:
+    """Return the symbol of the result, which also shows how well equal keys were verified."""
     if diff.exit == ExitCode.NO:
         return Mark.BAD
     if diff.exit:
@@ -373,7 +392,7 @@ def _mark(diff: SyncDiff) -> Mark:
 
 
 def _uncompared_lines(diff: SyncDiff, page: Page) -> Iterator[str]:
-    """The keys that were not compared, one line for each reason."""
+    """Yield the keys that were not compared, one line for each reason."""
     for why, count in Counter(row.why for row in diff.not_compared).most_common():
         names = [_key_name(row) for row in diff.not_compared if row.why == why]
         shown_names = ", ".join(names) if page.wide else some(names)
@@ -393,13 +412,14 @@ def _key_table(diff: SyncDiff, page: Page) -> list[str]:
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–", wide=True),
-        Column(title="FOUND", cell=lambda row: _finding(row, sides), shrinks=True),
+        Column(title="FOUND", cell=lambda row: _difference_text(row, sides), shrinks=True),
         Column(title="EVIDENCE", cell=lambda row: row.grade),
     )
     return table(columns, diff.keys, wide=page.wide, width=page.width)
 
 
-def _finding(row: DifferentKeyRow, sides: Mapping[str, str]) -> str:
+def _difference_text(row: DifferentKeyRow, sides: Mapping[str, str]) -> str:
+    """Describe how a key differs. `sides` replaces `only first` and `only second` with the sides' names."""
     if row.found == Cell.ATTRIBUTES:
         return f"different {', '.join(row.drift)}"
     says = sides.get(row.found, row.found)

@@ -1,4 +1,8 @@
-"""`sync dismiss`: close a stored problem with a reason."""
+"""Defines `sync dismiss`, with which an operator closes a stored problem and gives a reason.
+
+A problem that a check has found stays in `status`, and can block the removal of an HSM, until a later check sees it
+fixed. That never happens for a key that is lost for good. The service `Dismissals` does the work.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +24,7 @@ class Dismissal:
 
     cluster_id: str
     problems: tuple[str, ...]
+    """The sentence of each dismissed problem."""
     reason: str
 
 

@@ -1,4 +1,9 @@
-"""`sync evidence`: a file for AWS Support that shows which keys differ, without the names of keys and users."""
+"""Defines `sync evidence`, which runs a sync check and writes its result to a file for AWS Support.
+
+The file shows which keys differ between HSMs, by default without the names of keys and users. The check either judges a
+real cluster by CloudWatch and cloudhsm-cli (`EvidenceResult`), or compares HSMs or tokens directly.
+`support_evidence.py` has the file's format; the command itself prints only a summary and the checksum.
+"""
 
 from __future__ import annotations
 
@@ -32,14 +37,14 @@ from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncEvidence:
-    """The file that was written."""
+    """The JSON document of the command, which describes the file that was written."""
 
     file: str
     sha256: str
     """The checksum of the file."""
     verdict: str
     keys: int
-    """Keys in the file: those that differ, or are still changing."""
+    """The number of keys in the file: those that differ, or are still changing."""
     names: bool
     """Whether the file contains the labels and ids of those keys."""
     key_scope: KeyScope | None = None
@@ -74,8 +79,10 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, via: str | 
     checks = session.connection.use(SyncChecks)
     target = TypedTarget(session, cluster)
     result: SyncResult
-    if choose_sources(session.connection.context, request, cluster).compares:  # the file holds only one of the two
-        all_clusters = _clusters(session, seconds_left() / 2)  # first: a frozen HSM uses all the time
+    if choose_sources(
+        session.connection.context, request, cluster
+    ).compares:  # the file holds a comparison or evidence, never both
+        all_clusters = _describe_clusters(session, seconds_left() / 2)  # first, as a hung HSM uses up the time
         result = checks.compare(target, request, target.show_progress)
     else:
         result = checks.check(target, request)
@@ -83,11 +90,11 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, via: str | 
     if isinstance(result, EvidenceResult):
         clusters = [result.cluster]
     else:
-        ids = {reading.replica.cluster_id for reading in result.report.readings} | {cluster}
-        clusters = [candidate for candidate in all_clusters if candidate.cluster_id in ids]
-    written = write(file, report, _facts(session, clusters), names=with_names)
+        cluster_ids = {reading.replica.cluster_id for reading in result.report.readings} | {cluster}
+        clusters = [candidate for candidate in all_clusters if candidate.cluster_id in cluster_ids]
+    evidence_file = write(file, report, _collect_facts(session, clusters), names=with_names)
     answer = SyncEvidence(
-        file=str(file), sha256=written.sha256, verdict=report.verdict, keys=written.keys, names=with_names
+        file=str(file), sha256=evidence_file.sha256, verdict=report.verdict, keys=evidence_file.keys, names=with_names
     )
     warnings: tuple[str, ...] = ()
     if isinstance(report, CoverageReport):
@@ -96,8 +103,8 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, via: str | 
     return session.show(EVIDENCE, answer, warnings=warnings)
 
 
-def _facts(session: Session, clusters: Sequence[Cluster]) -> EvidenceFacts:
-    """The facts that the file contains besides the report."""
+def _collect_facts(session: Session, clusters: Sequence[Cluster]) -> EvidenceFacts:
+    """Collect what the file contains besides the check's report: region, clusters and earlier checks."""
     connection = session.connection
     now = connection.clock.now()
     return EvidenceFacts(
@@ -109,8 +116,8 @@ def _facts(session: Session, clusters: Sequence[Cluster]) -> EvidenceFacts:
     )
 
 
-def _clusters(session: Session, seconds: float) -> Sequence[Cluster]:
-    """The clusters as AWS describes them; none if AWS cannot be asked."""
+def _describe_clusters(session: Session, seconds: float) -> Sequence[Cluster]:
+    """Return the clusters as AWS describes them; none if AWS is not configured, fails or takes too long."""
     if session.connection.context.account_id is None:
         return ()
     clock = session.connection.clock

@@ -1,4 +1,10 @@
-"""The answer of `sync check` for a cluster's evidence: its document, its text and its monitoring line."""
+"""Builds and prints the answer of `sync check` for a real cluster: JSON, text and the monitoring result.
+
+The HSMs of a real cluster cannot be listed one by one, so it is judged by evidence in three levels: `control`
+(CloudWatch's counts), `host` (users and policies from cloudhsm-cli on a client host) and `login` (the keys of crypto
+users). The document is called `Coverage` after cloudhsm-cli's word for whether an object is on every HSM.
+`coverage_document` builds it from the check's result, and everything else here renders that document.
+"""
 
 from __future__ import annotations
 
@@ -45,35 +51,40 @@ _MOST_EXPLAINED = 3
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EvidenceRow:
-    """One cause: something is wrong, or could not be seen."""
+    """One finding in the JSON document: something is wrong, or could not be checked."""
 
     kind: str
     """connection, hsm, user, key, quorum, trust anchor or count."""
     name: str
+    """The key, user, HSM, metric or level that the finding is about."""
     says: str
+    """What is wrong, without the name; `headline` is the full sentence."""
     severity: str
-    """drift, attributes, unseen or note."""
+    """`drift` (HSMs differ), `attributes` (only attributes differ), `unseen` (not checked) or `note`."""
     level: str
     """The level of evidence that it comes from: control, host or login."""
     grade: str
     """reported, or inferred from counts."""
     repair: str | None
+    """The command that repairs it; null if there is none."""
     headline: str
     """What is wrong and where, as a sentence."""
     cause: str | None
     """For a key: missing, lost, half deleted, different, attributes, sharing or being copied; else lasting gap."""
     hsms: tuple[str, ...]
-    """The HSMs on which it is wrong; empty if they cannot be named."""
+    """The HSMs that have the problem; empty if they cannot be named."""
     candidates: tuple[str, ...]
-    """Other HSMs on which it may be wrong."""
+    """Other HSMs that may have the problem."""
     certainty: str
     """How well the HSM is known: certain, probable, candidates or unknown."""
     since: datetime | None
-    """The earliest time at which it is known to have been wrong."""
+    """The earliest time at which the problem is known to have existed."""
     effect: str | None
+    """What the problem means for applications."""
     references: tuple[str, ...]
     """The key references; two for a key pair."""
     evidence: tuple[Clue, ...]
+    """The facts that lead to the finding, each with its source."""
     next_steps: tuple[NextStep, ...]
     caution: str | None
     """What must not be done."""
@@ -93,9 +104,13 @@ class Coverage:
     host: str | None
     """The client host that was asked."""
     active: int
+    """The number of ACTIVE HSMs."""
     connected: int | None
+    """The number of HSMs that the client host is connected to; null if no host answered."""
     users: int | None
+    """The number of users; null if they were not listed."""
     keys: int | None
+    """The number of listed keys; null if no crypto user listed any."""
     counts: Mapping[str, Mapping[str, int]]
     """The latest CloudWatch values by metric and HSM; of one minute, if the HSMs have one in common."""
     smallest_gap: int
@@ -109,7 +124,7 @@ class Coverage:
     """What was checked and what was not, in sentences."""
     not_checked: str | None
     skipped_hosts: tuple[str, ...]
-    """A sentence about each client host that was tried in vain before `host`."""
+    """A sentence about each client host that was tried before `host` and could not be used."""
     skipped_host_steps: tuple[str, ...]
     """What to do about those hosts, each step once."""
     as_users: tuple[str, ...]
@@ -117,7 +132,7 @@ class Coverage:
     key_scope: KeyScope | None
     """Whose keys were listed, and whose were not; null if no crypto user listed any."""
     compared: tuple[ComparedItem, ...]
-    """What agrees, and what was not seen."""
+    """What was found to agree, and what could not be checked."""
     hsms: tuple[HsmCounts, ...]
 
 
@@ -218,32 +233,39 @@ def coverage_problem_lines(coverage: Coverage, page: Page) -> Iterator[str]:
 
 
 def has_evidence(coverage: Coverage) -> bool:
-    """Return whether `-o wide` says more about a finding."""
+    """Return whether a finding has evidence or steps, so that `-o wide` shows more."""
     return any(row.evidence or row.next_steps for row in coverage.findings)
 
 
 def unchecked_keys(coverage: Coverage) -> str:
-    """Say in one sentence which keys were not listed. A user whose listing has failed has a finding that says so."""
+    """Return one sentence on which keys were not listed; empty if there is nothing to add.
+
+    A user whose listing failed is left out if a finding says so already.
+    """
     scope = coverage.key_scope
     if scope is None or scope.complete or not scope.unlisted:
         return first_sentence(coverage.not_checked or "")
     reported_users = {row.name for row in coverage.findings}
-    users = [other.user for other in scope.unlisted or () if not (other.has_failed and other.user in reported_users)]
+    users = [
+        unlisted_user.user
+        for unlisted_user in scope.unlisted or ()
+        if not (unlisted_user.has_failed and unlisted_user.user in reported_users)
+    ]
     if not users:
         return ""
-    fate = "only counted" if coverage.counts.get(KEY_METRIC) else "not checked"
-    return f"The keys of {owner_names(users)} were {fate}."
+    treatment = "only counted" if coverage.counts.get(KEY_METRIC) else "not checked"
+    return f"The keys of {owner_names(users)} were {treatment}."
 
 
 def count_cell(count: int | None) -> str:
-    """Return a number in a table; a dash if it is unknown."""
+    """Format a number for a table, or a dash if it is unknown."""
     if count is None:
         return "–"
     return f"{count:,}"
 
 
 def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
-    """Yield the findings; unless the page is wide, the keys that the same HSMs lack are one problem."""
+    """Yield the text of each finding. Except with `-o wide`, keys that the same HSMs lack become one problem."""
     rows_by_cause: dict[Hashable, list[EvidenceRow]] = {}
     for row in coverage.findings:
         cause: Hashable = row
@@ -252,8 +274,8 @@ def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
         rows_by_cause.setdefault(cause, []).append(row)
     headlines = dict.fromkeys(rows[0].headline for rows in rows_by_cause.values())
     explained_headlines = list(headlines)[:_MOST_EXPLAINED]
-    for row, *others in rows_by_cause.values():
-        notes = [further_keys_note([other.name for other in others])]
+    for row, *further_rows in rows_by_cause.values():
+        notes = [further_keys_note([further_row.name for further_row in further_rows])]
         if page.wide:
             notes += all_notes(row.evidence, row.effect, row.caution, row.next_steps)
         elif row.headline in explained_headlines and row.severity != EvidenceSeverity.NOTE:
@@ -269,7 +291,10 @@ def _problems(coverage: Coverage, page: Page) -> Iterator[ProblemText]:
 
 
 def _partial_counts_note(row: EvidenceRow, coverage: Coverage) -> str:
-    """Return the differing key counts, if an HSM without a count may be why a key's finding names no HSM."""
+    """Return a note with the differing key counts, if a key's finding names no HSM and an HSM has no count.
+
+    The missing count may be the reason why the HSM could not be named.
+    """
     counts = coverage.counts.get(KEY_METRIC, {})
     is_unlocated_key = row.kind == EvidenceKind.KEY and not row.hsms
     if is_unlocated_key and len(counts) < coverage.active and len(set(counts.values())) > 1:
@@ -284,6 +309,7 @@ def _time_note(row: EvidenceRow, page: Page) -> str:
 
 
 def _one_line(row: EvidenceRow) -> str:
+    """Format a finding for the monitoring line: its headline, since when, and the next command."""
     line = row.headline
     if row.since:
         line += f", since {minute(row.since)}"

@@ -1,4 +1,9 @@
-"""The findings of a sync check as text, for `sync check` and `status`."""
+"""Formats the parts of a sync finding as text, for `sync check` and `status`.
+
+A finding, such as a key that one HSM lacks, has an effect, a caution (what not to do), clues (its evidence) and next
+steps. A step is due if it can be taken now. The default output shows only the due steps and a short note; `-o wide`
+shows everything.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +17,17 @@ from hsmctl.sync.rules.evidence.cluster_evidence import Clue, NextStep, StepActi
 from hsmctl.sync.rules.next_steps import ATTACH_EVIDENCE
 
 _MOST_NAMED = 10
-"""The most further keys that a problem names."""
-_HARMLESS = (StepAction.HOLD, StepAction.CHECK, StepAction.WAIT)
+"""How many further missing keys one problem names."""
+_HARMLESS_ACTIONS = (StepAction.HOLD, StepAction.CHECK, StepAction.WAIT)
 """The steps that have no condition, cost or risk."""
 
 
 def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
-    """Return what can be done now; several steps are a choice. Only `wide` explains the harmless ones."""
+    """Return the steps that are due now. If there are several, the operator chooses one.
+
+    Args:
+        wide: Whether to keep every explanation; otherwise a harmless step has only its title.
+    """
     due_steps = [step for step in steps if step.due]
     fixes = [Fix(command=step.command, says=step.sentence if wide else _short_sentence(step)) for step in due_steps]
     is_choice = len(fixes) > 1 and due_steps[0].action in (StepAction.EVIDENCE, StepAction.REPLACE)
@@ -29,7 +38,7 @@ def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
 
 def _short_sentence(step: NextStep) -> str:
     """Return what to do, with its condition, cost or risk, but without explanations."""
-    if step.action in _HARMLESS and step.title and step.command:
+    if step.action in _HARMLESS_ACTIONS and step.title and step.command:
         return step.title
     if step.action is StepAction.EVIDENCE:
         return step.sentence.removesuffix(ATTACH_EVIDENCE).rstrip()
@@ -37,7 +46,7 @@ def _short_sentence(step: NextStep) -> str:
 
 
 def short_note(effect: str | None, caution: str | None) -> str:
-    """Return what must not be done, without the reason; if there is no such thing, what the problem means."""
+    """Return the first sentence of the caution; if there is no caution, the problem's effect."""
     if caution:
         return first_sentence(caution)
     return effect or ""
@@ -50,7 +59,7 @@ def first_sentence(text: str) -> str:
 
 
 def duration_note(since: datetime | None, now: datetime) -> str:
-    """Say for how long a problem has lasted; nothing in its first minute."""
+    """Return how long a problem has lasted, to append to its sentence; nothing in its first minute."""
     if since is None or now - since < timedelta(minutes=1):
         return ""
     return f" (for {age(now, since)})"
@@ -59,7 +68,7 @@ def duration_note(since: datetime | None, now: datetime) -> str:
 def all_notes(
     clues: Sequence[Clue], effect: str | None, caution: str | None, steps: Sequence[NextStep]
 ) -> Iterator[str]:
-    """The effect, all evidence and all steps."""
+    """Yield the lines of `-o wide` below a finding: its effect, all evidence, all steps and its caution."""
     sections: dict[str, Sequence[str | None]] = {
         "Effect": [effect],
         "Evidence": [clue.says + f" ({clue.source})" for clue in clues],
@@ -72,7 +81,7 @@ def all_notes(
 
 
 def further_keys_note(names: Sequence[str]) -> str:
-    """The other keys that the same HSMs lack; empty if there are none."""
+    """Return a line that names the other keys which the same HSMs lack; empty if there are none."""
     if not names:
         return ""
     note = f"Also missing: {', '.join(map(brief, names[:_MOST_NAMED]))}"

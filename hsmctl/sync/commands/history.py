@@ -1,4 +1,9 @@
-"""`sync history` and `sync report`: earlier checks as a list and as a summary."""
+"""Defines `sync history`, which lists earlier sync checks, and `sync report`, which summarizes them.
+
+Every `sync check` stores a `PastCheck`. Its scope names what was checked: cluster ids, or token names if there was no
+cluster. A replica is an HSM or token that was read separately; for each, the report draws a sparkline of the number of
+keys that differed there. A key flaps if it went out of sync more than once.
+"""
 
 from __future__ import annotations
 
@@ -36,15 +41,16 @@ class CheckRow:
     """The clusters that were compared, or the replicas if there was no cluster."""
     verdict: str
     says: str
+    """The result as a sentence."""
     exit: int
     keys: int
     unreadable: int
-    """Replicas that could not be read."""
+    """The number of replicas that could not be read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SparkRow:
-    """One replica in the latest checks, oldest first."""
+    """The sparkline of one replica over the latest checks, oldest first."""
 
     replica: str
     spark: str
@@ -62,13 +68,13 @@ class ReportRow:
     last: datetime
     checks: int
     well: int
-    """Checks without a problem."""
+    """The number of checks that passed."""
     open_since: datetime | None
     """When the current problem began; null if there is none."""
     healed: int
-    """Problems that ended."""
+    """The number of problems that have ended."""
     median_seconds: float | None
-    """How long they lasted: from the first check with the problem to the next check without it."""
+    """How long an ended problem typically lasted, from the first failed check to the next that passed."""
     longest_seconds: float | None
     flapping: Mapping[str, int]
     """Keys that became wrong more than once, and how often."""
@@ -88,7 +94,7 @@ def show_history(session: Session, scope: str | None, since: str) -> int:
 
     With a shared state it lists those of the whole team. For a summary use `sync report`.
     """
-    return session.show_local(HISTORY, tuple(map(_check, _checks(session, scope, since))))
+    return session.show_local(HISTORY, tuple(map(_check_row, _load_checks(session, scope, since))))
 
 
 @verb("report", "hsmctl sync report", "hsmctl sync report --since 30d -o json", rare=True)
@@ -99,20 +105,19 @@ def report_history(session: Session, scope: str | None, since: str) -> int:
 
     For each single check use `sync history`.
     """
-    checks = _checks(session, scope, since)
+    checks = _load_checks(session, scope, since)
     scopes = dict.fromkeys(check.scope for check in checks)
-    rows = tuple(_report([check for check in checks if check.scope == name]) for name in scopes)
+    rows = tuple(_report_row([check for check in checks if check.scope == name]) for name in scopes)
     return session.show_local(REPORT, rows)
 
 
-def _checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck, ...]:
-    """Return the checks of a scope since a time.
+def _load_checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck, ...]:
+    """Return the stored checks of the last `since`, such as `7d`; only those of `scope`, if it is given.
 
-    Raises:
-        Conflict: there are checks, but none of this scope.
+    Raises Conflict if there are checks in that period, but none of this scope.
     """
     history = session.stored.history
-    begin = session.without_context.clock.now() - _age(since)
+    begin = session.without_context.clock.now() - _parse_age(since)
     checks = history.checks(scope, begin)
     if checks or not scope:
         return checks
@@ -128,7 +133,7 @@ def _checks(session: Session, scope: str | None, since: str) -> tuple[PastCheck,
     return checks
 
 
-def _age(text: str) -> timedelta:
+def _parse_age(text: str) -> timedelta:
     """Parse a length of time in minutes, hours or days."""
     units = {"m": "minutes", "h": "hours", "d": "days"}
     if not text[:-1].isdecimal() or text[-1] not in units or len(text) > 7:
@@ -136,7 +141,7 @@ def _age(text: str) -> timedelta:
     return timedelta(**{units[text[-1]]: int(text[:-1])})
 
 
-def _check(check: PastCheck) -> CheckRow:
+def _check_row(check: PastCheck) -> CheckRow:
     return CheckRow(
         at=check.at,
         scope=check.scope,
@@ -148,7 +153,7 @@ def _check(check: PastCheck) -> CheckRow:
     )
 
 
-def _report(checks: Sequence[PastCheck]) -> ReportRow:
+def _report_row(checks: Sequence[PastCheck]) -> ReportRow:
     totals: Summary = summary(checks)
     seconds = [duration.total_seconds() for duration in totals.healed]
     median_seconds = median(seconds) if seconds else None
@@ -169,14 +174,14 @@ def _report(checks: Sequence[PastCheck]) -> ReportRow:
     )
 
 
-_PLAIN = {"no difference seen": "no differences"}
+_SHORT_VERDICTS = {"no difference seen": "no differences"}
 
 
 def _history_lines(rows: Sequence[CheckRow], page: Page) -> list[str]:
     def verdict(row: CheckRow) -> str:
         if page.wide:
             return row.says
-        return _PLAIN.get(row.verdict, row.verdict)
+        return _SHORT_VERDICTS.get(row.verdict, row.verdict)
 
     columns: tuple[Column[CheckRow], ...] = (
         Column(title="", cell=lambda row: SyncVerdict(row.verdict).mark.glyph),

@@ -1,4 +1,9 @@
-"""`sync hold`: put a cluster on hold, so that hsmctl removes nothing from it."""
+"""Defines `sync hold set`, `sync hold list` and `sync hold release`.
+
+A hold is a stored mark on a cluster. Until it is released, hsmctl refuses to remove the cluster's HSMs or keys, because
+an HSM may have the only copy of a key. The commands work on hsmctl's stored state (`session.stored`), on this machine
+or shared with a team, and change nothing in the cluster.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ from hsmctl.sync.holds import ClusterHolds
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HoldRow:
-    """One hold."""
+    """One hold, as the commands print it."""
 
     cluster: str
     reason: str
@@ -61,6 +66,7 @@ def list_holds(session: Session, only_cluster: str | None) -> int:
 
 
 def _rows(holds: Iterable[Hold], only_cluster: str | None) -> tuple[HoldRow, ...]:
+    """Return the rows of all holds, or only that of `only_cluster` if it is given."""
     return tuple(row for row in map(_row, holds) if only_cluster in (None, row.cluster))
 
 

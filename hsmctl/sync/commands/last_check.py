@@ -1,4 +1,8 @@
-"""What other commands have found, for commands that ask less than a sync check."""
+"""Builds the line about the last sync check that `user list` and `client check` add to their output.
+
+These commands read only a part of a cluster, so a clean result could be mistaken for a healthy cluster. The line says
+when the last full check ran, and which stored problems are still open. Nothing is read from the HSMs.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +19,16 @@ from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.sync.rules.problem_findings import current_finding
 
 _MOST_NAMED = 3
+"""How many open problems the line names."""
 
 
-def other_findings(session: Session, cluster: Cluster, shown: Collection[Subject]) -> str:
-    """The last sync check, and the open problems of other subjects than those that the command shows, with ages."""
+def other_findings(session: Session, cluster: Cluster, shown_subjects: Collection[Subject]) -> str:
+    """Return one line with the last sync check and the open problems, each with its age.
+
+    Args:
+        shown_subjects: The parts of the cluster, such as its users, on which the command reports itself. Their problems
+            are left out.
+    """
     now = session.connection.clock.now()
     try:
         memory = recall(session.connection.history, cluster.cluster_id, now)
@@ -31,7 +41,7 @@ def other_findings(session: Session, cluster: Cluster, shown: Collection[Subject
             last_check += f": {check.says}"
     unresolved = {}
     for problem in open_problems(memory.observations, cluster, now):
-        if problem.finding.subject not in shown:
+        if problem.finding.subject not in shown_subjects:
             finding = current_finding(problem, cluster)
             says = finding.sentence if finding else problem.finding.says
             unresolved[says] = f"unresolved, last seen {age(now, problem.found_in.at)} ago: {says}"

@@ -1,4 +1,8 @@
-"""`sync repair`: make the attributes and the sharing of a key equal on every HSM. It never changes the key value."""
+"""Defines `sync repair`, which makes the attributes or the sharing of a key equal on every HSM.
+
+The service `KeyRepair` builds a plan, and `run_change` shows it, asks for confirmation and runs it. The key's value is
+never changed. A key that an HSM lacks cannot be repaired here, so the command prints what to do instead.
+"""
 
 from __future__ import annotations
 
@@ -80,11 +84,12 @@ def repair_key(
     try:
         return run_change(session, options, plan)
     except KeyNotEverywhere as error:
-        _say_steps(session, error.steps)
+        _print_due_steps(session, error.steps)
         raise
 
 
-def _say_steps(session: Session, steps: Sequence[NextStep]) -> None:
+def _print_due_steps(session: Session, steps: Sequence[NextStep]) -> None:
+    """Print the steps that can be taken now, each with its command."""
     for step in steps:
         if step.due:
             session.out.say(step.sentence)

@@ -1,4 +1,12 @@
-"""The answer of `sync check` for replicas: its document, its tables and its monitoring line."""
+"""Builds and prints the answer of `sync check` if HSMs or tokens were compared directly.
+
+A replica is an HSM or PKCS#11 token whose keys were read separately. The comparison is a table with a row for each key
+and a `Cell` for each replica, which says whether the key is missing, different or equal there. An equal key is proved
+if that was verified cryptographically, and unproven if only metadata was compared.
+
+`comparison_document` builds the JSON document `SyncReport`. Everything else renders it as text, or as a `Check` for
+monitoring systems.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +55,7 @@ class ReplicaRow:
     """Its Availability Zone or site."""
     address: str | None
     keys: int | None
-    """Objects that the user sees; null if it could not be read."""
+    """The number of objects that the user sees; null if the replica could not be read."""
     error: str | None
 
 
@@ -62,6 +70,7 @@ class DifferenceRow:
     key_id: bytes
     algorithm: str
     worst: str
+    """The worst state in `cells`."""
     cells: Mapping[str, str]
     """What was found on each replica: missing, different, attributes, changing, healing, unreadable, unproven,
     reported, proved."""
@@ -86,7 +95,7 @@ class UnprovenRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScarceRow:
-    """One key that too few replicas hold."""
+    """One key with fewer copies than `--min-copies` demands."""
 
     object_class: str
     label: str
@@ -97,7 +106,7 @@ class ScarceRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BaselineRow:
-    """The changes since a baseline."""
+    """The changes since a baseline, which is a list of keys that `--save-baseline` has saved."""
 
     taken_at: datetime
     gone: tuple[str, ...]
@@ -145,18 +154,18 @@ class SyncReport:
     unproven_keys: tuple[UnprovenRow, ...]
     """The unproven keys with a known reason."""
     unsettled: tuple[DifferenceRow, ...]
-    """Keys that are changing or healing: no error is known yet."""
+    """Keys that changed during the check, or are new and still being copied. They are no error yet."""
     scarce: tuple[ScarceRow, ...]
     """Keys on fewer replicas than --min-copies; empty without that option."""
     baseline: BaselineRow | None
     """The changes since the baseline; null if none was given."""
     remarks: tuple[RemarkRow, ...]
     reads: int
-    """How often replicas were read; each time takes at most one connection and one login."""
+    """How often replicas were read; each read takes at most one connection and one login."""
     reads_limit: int
     """The most reads that one check can make."""
     uses: int
-    """How often keys were used, on all replicas together."""
+    """How often `--deep` used a key, on all replicas together."""
     aws_requests: int
     """Requests sent to AWS, including retries."""
     clusters: tuple[Coverage, ...] = ()
@@ -164,15 +173,15 @@ class SyncReport:
 
     @property
     def warnings(self) -> tuple[str, ...]:
-        """Return the facts that the verdict does not cover."""
-        return (*_hidden_warning(self.scope), *map(_remark, self.remarks))
+        """The warnings to print beside the verdict: objects that were not visible, and remarks."""
+        return (*_hidden_warning(self.scope), *map(_remark_line, self.remarks))
 
 
 def document(result: ComparisonResult, aws_requests: int) -> SyncReport:
-    """Return the document of a comparison."""
+    """Return the JSON document of a comparison."""
     report = result.report
     names = [reading.replica.name for reading in report.readings]
-    baseline = _baseline(result.baseline) if result.baseline else None
+    baseline = _baseline_row(result.baseline) if result.baseline else None
     most_users = max((len(scope.listed_by) + len(scope.failures) for scope in report.key_scopes.values()), default=1)
     reads_limit = MAX_READS * most_users * sum(not reading.replica.absent for reading in report.readings)
     if result.each_hsm_of:
@@ -187,11 +196,11 @@ def document(result: ComparisonResult, aws_requests: int) -> SyncReport:
         proved=report.proved,
         unproven=report.unproven,
         replicas=tuple(map(replica_row, report.readings)),
-        differences=tuple(_difference(row, names) for row in report.differences),
+        differences=tuple(_difference_row(row, names) for row in report.differences),
         reasons=report.reasons,
-        unproven_keys=tuple(_unproven(row) for row in report.rows if row.reasons),
-        unsettled=tuple(_difference(row, names) for row in report.unsettled),
-        scarce=tuple(map(_scarce, result.scarce)),
+        unproven_keys=tuple(_unproven_row(row) for row in report.rows if row.reasons),
+        unsettled=tuple(_difference_row(row, names) for row in report.unsettled),
+        scarce=tuple(map(_scarce_row, result.scarce)),
         baseline=baseline,
         remarks=tuple(
             RemarkRow(kind=remark.kind, says=remark.says, keys=tuple(map(str, remark.keys)))
@@ -205,18 +214,18 @@ def document(result: ComparisonResult, aws_requests: int) -> SyncReport:
     )
 
 
-def _scarce(row: ScarceKey) -> ScarceRow:
-    name = row.identity
+def _scarce_row(row: ScarceKey) -> ScarceRow:
+    identity = row.identity
     return ScarceRow(
-        object_class=name.object_class,
-        label=text(name.label),
-        label_bytes=name.label,
-        key_id=name.key_id,
+        object_class=identity.object_class,
+        label=text(identity.label),
+        label_bytes=identity.label,
+        key_id=identity.key_id,
         copies=row.copies,
     )
 
 
-def _baseline(changes: BaselineChanges) -> BaselineRow:
+def _baseline_row(changes: BaselineChanges) -> BaselineRow:
     gone = tuple(map(_name_with_class, changes.gone))
     changed = tuple(map(_name_with_class, changes.changed))
     return BaselineRow(
@@ -230,8 +239,8 @@ def _baseline(changes: BaselineChanges) -> BaselineRow:
     )
 
 
-def _name_with_class(name: Identity) -> str:
-    return f"{name} ({name.object_class})"
+def _name_with_class(identity: Identity) -> str:
+    return f"{identity} ({identity.object_class})"
 
 
 def _hidden_warning(scope: VisibleScope) -> tuple[str, ...]:
@@ -243,7 +252,7 @@ def _hidden_warning(scope: VisibleScope) -> tuple[str, ...]:
     )
 
 
-def _remark(row: RemarkRow) -> str:
+def _remark_line(row: RemarkRow) -> str:
     """Return a remark in one line, with the names of its first keys."""
     if not row.keys:
         return row.says
@@ -268,7 +277,7 @@ def replica_row(reading: Reading) -> ReplicaRow:
     )
 
 
-def _difference(row: ComparedKey, names: Sequence[str]) -> DifferenceRow:
+def _difference_row(row: ComparedKey, replica_names: Sequence[str]) -> DifferenceRow:
     renamed = str(row.renamed) if row.renamed else None
     return DifferenceRow(
         object_class=row.identity.object_class,
@@ -277,13 +286,13 @@ def _difference(row: ComparedKey, names: Sequence[str]) -> DifferenceRow:
         key_id=row.identity.key_id,
         algorithm=row.algorithm,
         worst=row.worst,
-        cells=dict(zip(names, row.cells, strict=True)),
+        cells=dict(zip(replica_names, row.cells, strict=True)),
         drift=row.drift,
         renamed=renamed,
     )
 
 
-def _unproven(row: ComparedKey) -> UnprovenRow:
+def _unproven_row(row: ComparedKey) -> UnprovenRow:
     return UnprovenRow(
         object_class=row.identity.object_class,
         label=text(row.identity.label),
@@ -309,20 +318,21 @@ def _lines(report: SyncReport, page: Page) -> Iterator[str]:
 
 
 def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
+    """Yield the verdict, and the tables unless the check passed with nothing to point out."""
     mark = SyncVerdict(report.verdict).mark
     if mark.tone is Tone.GOOD and report.exit != ExitCode.OK:
         mark = Mark.BAD if report.exit == ExitCode.NO else Mark.UNREADABLE
     yield f"{mark.glyph} {report.says}"
-    remarkable = report.differences or report.unsettled or report.scarce or report.baseline or report.reasons
-    if report.exit == ExitCode.OK and not (remarkable or page.wide):
+    has_details = report.differences or report.unsettled or report.scarce or report.baseline or report.reasons
+    if report.exit == ExitCode.OK and not (has_details or page.wide):
         return
     if any(row.error is None for row in report.replicas):
-        yield f"  {_scope(report, page)}"
+        yield f"  {_scope_sentence(report, page)}"
     yield from (f"  {count:,} not verified: {reason}" for reason, count in report.reasons.items())
     yield ""
     yield from _replica_table(report, page)
     if page.wide:
-        yield f"  {_cost(report)}"
+        yield f"  {_cost_line(report)}"
     if wrong_keys := (*report.differences, *report.unsettled):
         yield ""
         yield from _difference_table(wrong_keys, page)
@@ -337,23 +347,26 @@ def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
         yield from _unproven_table(report.unproven_keys, page)
 
 
-def _scope(report: SyncReport, page: Page) -> str:
-    """Say how much the check could see. Beside differences, only a wide page says how the other keys were compared."""
+def _scope_sentence(report: SyncReport, page: Page) -> str:
+    """Return a sentence on how many objects were checked, as whom, and how they were compared.
+
+    If there are differences, only `-o wide` says how the other keys were compared.
+    """
     scope = report.scope
     if scope.visible == scope.total:
         objects = f"all {counted(scope.visible, 'object')}"
     else:
         objects = counted_of(scope.visible, scope.total, "object")
     says = f"Checked {objects} as {user_names(scope.users)}"
-    answered = sum(row.error is None for row in report.replicas)
-    if answered < len(report.replicas):
-        says += f" on the {answered} that answered"
+    readable_count = sum(row.error is None for row in report.replicas)
+    if readable_count < len(report.replicas):
+        says += f" on the {readable_count} that answered"
     if report.differences and not page.wide:
         return says
     return f"{says}: {report.proved:,} verified cryptographically, {report.unproven:,} compared by metadata"
 
 
-def _cost(report: SyncReport) -> str:
+def _cost_line(report: SyncReport) -> str:
     """Return how many logins, key uses and AWS requests the check made."""
     parts = [f"{counted(report.reads, 'login')} (at most {report.reads_limit:,})"]
     if report.uses:
@@ -366,7 +379,7 @@ def _replica_table(report: SyncReport, page: Page) -> list[str]:
     wrong_keys = {row.name: _wrong_keys(report, row.name) for row in report.replicas}
 
     def mark(row: ReplicaRow) -> Mark:
-        """Return the sign of its worst key."""
+        """Return the symbol of the replica's worst key; if none is wrong, whether the replica was read."""
         return next((cell.mark for cell in wrong_keys[row.name]), _replica_mark(row))
 
     def details(row: ReplicaRow) -> str:
@@ -397,7 +410,7 @@ def _replica_mark(row: ReplicaRow) -> Mark:
 def _difference_table(differences: Sequence[DifferenceRow], page: Page) -> list[str]:
     columns: tuple[Column[DifferenceRow], ...] = (
         Column(title="", cell=lambda row: Cell(row.worst).mark.glyph),
-        Column(title="KEY", cell=_name, shrinks=True),
+        Column(title="KEY", cell=_key_name, shrinks=True),
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–", wide=True),
@@ -409,7 +422,7 @@ def _difference_table(differences: Sequence[DifferenceRow], page: Page) -> list[
 def _scarce_table(scarce: Sequence[ScarceRow], page: Page) -> list[str]:
     columns: tuple[Column[ScarceRow], ...] = (
         Column(title="", cell=lambda _: Mark.ATTENTION.glyph),
-        Column(title="KEY", cell=_name, shrinks=True),
+        Column(title="KEY", cell=_key_name, shrinks=True),
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–", wide=True),
         Column(title="COPIES", cell=lambda row: f"{row.copies:,}", right=True),
@@ -430,7 +443,7 @@ def _baseline_lines(baseline: BaselineRow) -> Iterator[str]:
 def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:
     columns: tuple[Column[UnprovenRow], ...] = (
         Column(title="", cell=lambda _: Cell.UNPROVEN.mark.glyph),
-        Column(title="KEY", cell=_name, shrinks=True),
+        Column(title="KEY", cell=_key_name, shrinks=True),
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),
         Column(title="CLASS", cell=lambda row: row.object_class),
         Column(title="ID", cell=lambda row: row.key_id.hex() or "–"),
@@ -439,29 +452,31 @@ def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:
     return table(columns, unproven, wide=page.wide, width=page.width)
 
 
-def _name(row: DifferenceRow | UnprovenRow | ScarceRow) -> str:
+def _key_name(row: DifferenceRow | UnprovenRow | ScarceRow) -> str:
     return brief(row.label) or f"id:{row.key_id.hex()}"
 
 
 def _differences_in_words(row: DifferenceRow) -> Iterator[str]:
     """Yield the differences and their replicas, worst first: `missing on hsm-a, hsm-b`."""
-    wrong = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES, Cell.CHANGING, Cell.HEALING, Cell.UNREADABLE)
-    for cell in wrong:
+    wrong_states = (Cell.MISSING, Cell.DIFFERENT, Cell.ATTRIBUTES, Cell.CHANGING, Cell.HEALING, Cell.UNREADABLE)
+    for cell in wrong_states:
         names = [name for name, state in row.cells.items() if state == cell]
         if not names:
             continue
-        where = ", ".join(names)
+        replica_names = ", ".join(names)
         if cell is Cell.ATTRIBUTES:
-            yield f"different {', '.join(row.drift) or 'attributes'} on {where}"
+            yield f"different {', '.join(row.drift) or 'attributes'} on {replica_names}"
         elif cell is Cell.MISSING and row.renamed:
-            yield f"{cell} on {where}, where it is named {brief(row.renamed)}"
+            yield f"{cell} on {replica_names}, where it is named {brief(row.renamed)}"
         else:
-            yield f"{cell} on {where}"
+            yield f"{cell} on {replica_names}"
 
 
 def comparison_check(report: SyncReport) -> Check:
     """Return the result for a monitoring system."""
-    differences = [f"{_name(row)} {'; '.join(_differences_in_words(row))}" for row in report.differences[:_MOST_NAMED]]
+    differences = [
+        f"{_key_name(row)} {'; '.join(_differences_in_words(row))}" for row in report.differences[:_MOST_NAMED]
+    ]
     if len(report.differences) > _MOST_NAMED:
         differences.append(f"{len(report.differences) - _MOST_NAMED} more")
     unreadable = sum(row.keys is None for row in report.replicas)
@@ -471,7 +486,7 @@ def comparison_check(report: SyncReport) -> Check:
 
 
 def _level(report: SyncReport) -> Level:
-    """Return the level of the verdict, or that of the exit code if a requirement was not met."""
+    """Return the monitoring level: the verdict's, or the exit code's if a requirement was not met."""
     verdict_level = SyncVerdict(report.verdict).level
     exit_level = {ExitCode.NO: Level.CRITICAL, ExitCode.PARTIAL: Level.WARNING}.get(ExitCode(report.exit), Level.OK)
     baseline_broken = report.baseline is not None and bool(report.baseline.gone or report.baseline.changed)
@@ -489,7 +504,7 @@ def _cases(report: SyncReport) -> Iterator[Case]:
         yield Case(labels={"replica": replica.name}, level=level, says=replica.error or "")
     for row in report.differences:
         level = Level.WARNING if row.worst == Cell.ATTRIBUTES else Level.CRITICAL
-        labels = {"key": _name(row), "class": row.object_class, "id": row.key_id.hex()}
+        labels = {"key": _key_name(row), "class": row.object_class, "id": row.key_id.hex()}
         yield Case(labels=labels, level=level, says="; ".join(_differences_in_words(row)))
     for cluster in report.clusters:
         for case in coverage_check(cluster).cases:
@@ -500,7 +515,7 @@ CHECK: View[SyncReport] = View(
     schema="sync.check@1",
     document=SyncReport,
     lines=_lines,
-    names=lambda report: [_name(row) for row in report.differences],
+    names=lambda report: [_key_name(row) for row in report.differences],
     items=lambda report: report.differences,
     check=comparison_check,
 )

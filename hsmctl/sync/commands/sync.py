@@ -1,4 +1,10 @@
-"""`sync`: compare keys, users and policies across HSMs."""
+"""Defines the command group `sync` and its main command, `sync check`.
+
+`check_sync` turns the options into a `SyncRequest`, and the service `SyncChecks` runs it. The result is of one of two
+kinds. An `EvidenceResult` judges a real cluster by CloudWatch's counts and cloudhsm-cli's reports. A `ComparisonResult`
+compares replicas, which are HSMs or tokens that were read separately. The functions below print either kind, and advise
+the operator on settings that would let the check see more.
+"""
 
 from __future__ import annotations
 
@@ -180,6 +186,7 @@ _MODULES = {
     "hold": "hold",
     "dismiss": "dismiss",
 }
+"""The module of each other `sync` command. It is imported only when needed, which keeps the start fast."""
 noun = Noun(
     "sync",
     "Compare keys, users and policies across HSMs, and repair them.",
@@ -189,6 +196,7 @@ noun = Noun(
 
 
 def _check_all_clusters(session: Session, request: SyncRequest) -> int:
+    """Run `sync check --all-clusters`, print its report, and return the exit code."""
     connection = session.connection
     if request.reads_tokens:
         why = "--replica, --deep, --require, --min-copies and the baseline options are for one cluster"
@@ -224,11 +232,12 @@ def _advise_set_up(session: Session, outcomes: Mapping[str, ClusterOutcome]) -> 
         return
     names = some([session.cluster_names().short(cluster_id) for cluster_id in cluster_ids])
     session.out.advise(f"to give {names} a client host and a crypto user: " + Command("config setup", cluster=None))
-    if others := sorted(outcomes.keys() - cluster_ids):
-        session.out.advise(f"to leave {names} out of this context: " + config_set({"clusters": ",".join(others)}))
+    if other_ids := sorted(outcomes.keys() - cluster_ids):
+        session.out.advise(f"to leave {names} out of this context: " + config_set({"clusters": ",".join(other_ids)}))
 
 
 def _lacks_set_up(session: Session, outcome: ClusterOutcome) -> bool:
+    """Return whether a cluster's check was incomplete because it has no client host or no crypto user."""
     if not isinstance(outcome, EvidenceResult) or outcome.exit_code in (ExitCode.OK, ExitCode.NO):
         return False
     cluster = outcome.cluster
@@ -239,6 +248,7 @@ def _lacks_set_up(session: Session, outcome: ClusterOutcome) -> bool:
 
 
 def _show_evidence(session: Session, result: EvidenceResult, request: SyncRequest) -> int:
+    """Print the result for a real cluster, advise how to check what was left out, and return the exit code."""
     connection = session.connection
     warnings = unmatched_sections(connection.context, connection.account.listed_so_far())
     if error := result.not_read:
@@ -247,7 +257,7 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
             warning += "; next: " + error.hint
         warnings = (warning, *warnings)
     code = session.show(
-        _view(COVERAGE, request, result.exit_code),
+        _view_for_exit_code(COVERAGE, request, result.exit_code),
         coverage_document(result, connection.aws_requests),
         region=result.cluster.region,
         warnings=warnings,
@@ -268,7 +278,7 @@ def _advise_password(session: Session, result: EvidenceResult) -> None:
 
 
 def _advise_setting(session: Session, result: EvidenceResult) -> None:
-    """Name the setting for lack of which users or keys were not listed."""
+    """Name the missing setting, a client host or a password, that kept users or keys from being listed."""
     context = session.connection.context_of(result.cluster)
     evidence = result.report.evidence
     if evidence.needs_no_login:
@@ -285,6 +295,7 @@ def _advise_setting(session: Session, result: EvidenceResult) -> None:
 
 
 def _show_comparison(session: Session, result: ComparisonResult, request: SyncRequest) -> int:
+    """Print a comparison of HSMs or tokens, suggest the next check, and return the exit code."""
     answer = document(result, session.connection.aws_requests)
     vanished = [finding.sentence for finding in result.vanished if finding.sentence not in result.says]
     warnings = (*answer.warnings, *vanished)
@@ -292,22 +303,29 @@ def _show_comparison(session: Session, result: ComparisonResult, request: SyncRe
     if result.each_hsm_of:
         warnings += (_EXPERIMENTAL,)
         region = result.each_hsm_of.region
-    view = _view(CHECK, request, result.exit_code)
+    view = _view_for_exit_code(CHECK, request, result.exit_code)
     code = session.show(view, answer, region=region, warnings=warnings, code=result.exit_code)
     _suggest_next_check(session, result, request)
     return code
 
 
-def _view(view: View[T], request: SyncRequest, code: ExitCode) -> View[T]:
-    """Return the view of a result with this exit code. What --require-keys lets pass is OK for Nagios and JUnit too."""
-    check_of = view.check
-    if not (request.requirements.listed_keys and code is ExitCode.OK and check_of):
+def _view_for_exit_code(view: View[T], request: SyncRequest, code: ExitCode) -> View[T]:
+    """Return the view to print with. If --require-keys lets a check pass, Nagios and JUnit must say OK too.
+
+    For example, keys that are being copied give the verdict `incomplete`, but with that option the exit code 0.
+    """
+    monitoring_check = view.check
+    if not (request.requirements.listed_keys and code is ExitCode.OK and monitoring_check):
         return view
-    return replace(view, check=lambda answer: check_of(answer).as_passed())
+    return replace(view, check=lambda answer: monitoring_check(answer).as_passed())
 
 
 def _suggest_next_check(session: Session, result: ComparisonResult, request: SyncRequest) -> None:
-    """Advise the next check: keys that are changing need only time, anything else the cluster's evidence."""
+    """Suggest what to run after reading single HSMs, and the steps for keys that were not listed.
+
+    Keys that are changing need only time, so the same check is suggested again. For anything else the cluster's
+    evidence tells more.
+    """
     report = result.report
     for gap in result.gaps:
         for step in gap.steps:
@@ -326,10 +344,12 @@ def _suggest_next_check(session: Session, result: ComparisonResult, request: Syn
 
 
 def _save_baseline(session: Session, result: ComparisonResult, file: Path, earlier_file: Path | None) -> None:
-    """Save the keys of a check that read every replica, unless that replaces the baseline which it has failed.
+    """Save the keys of this check as a baseline.
 
-    Raises:
-        Unreachable: a replica could not be read, so the baseline would lack the keys that only it holds.
+    If the check has just failed against `earlier_file` and `file` is the same file, only warn: overwriting it would
+    hide the loss.
+
+    Raises Unreachable if a replica or some keys could not be read, because the baseline would lack those keys.
     """
     report = result.report
     keys_changed = result.baseline is not None and (not result.baseline.kept or result.baseline.unread_users)

@@ -1,4 +1,9 @@
-"""The target of a check as it was typed, and its progress on the terminal."""
+"""Resolves what the operator typed on the command line into the cluster or tokens to check.
+
+The `sync` commands pass a `TypedTarget` to `SyncChecks`, which calls its methods within the time limit. It implements
+the protocol `Target`. A context is a named set of settings, which can list clusters and PKCS#11 tokens; a replica is a
+token or an HSM that can be read separately.
+"""
 
 from __future__ import annotations
 
@@ -15,13 +20,16 @@ from hsmctl.token.rules.replica import Reading, Replica
 
 @dataclass(frozen=True, slots=True)
 class TypedTarget:
-    """The named cluster, or what the context has. Each lookup first checks the account."""
+    """The cluster that the operator named; if `cluster_id` is None, whatever the context has.
+
+    Each lookup first checks that the credentials are for the expected AWS account.
+    """
 
     session: Session
     cluster_id: str | None
 
     def cluster(self) -> Cluster:
-        """The named cluster, that of the context's only token, or the only cluster."""
+        """Return the named cluster; else the cluster of the context's only token; else the only cluster."""
         context = self.session.connection.context
         cluster_id = self.cluster_id
         if cluster_id is None and len(context.tokens) == 1 and len(context.clusters) != 1:
@@ -30,7 +38,7 @@ class TypedTarget:
         return self.session.connection.account.only(cluster_id)
 
     def clusters(self) -> Sequence[Cluster]:
-        """The named cluster, those of the context, or those that its tokens name."""
+        """Return the named cluster; else the context's clusters; else the clusters of its tokens."""
         self.session.check_account(self.cluster_id)
         context = self.session.connection.context
         account = self.session.connection.account
@@ -41,7 +49,7 @@ class TypedTarget:
         return account.clusters(list(dict.fromkeys(token.cluster for token in context.tokens if token.cluster)))
 
     def replicas(self, names: Sequence[str], *, all_tokens: bool) -> tuple[Replica, ...]:
-        """The HSMs or tokens with these names; else all tokens of the context, or those of the cluster."""
+        """Return all tokens of the context if `all_tokens`; else the named replicas; else the cluster's."""
         self.session.check_account(self.cluster_id)
         if all_tokens:
             return self.session.connection.token_replicas()
@@ -49,7 +57,7 @@ class TypedTarget:
             return self.session.replicas(self.cluster_id, names)
         return key_replicas(self.session, self.cluster_id)
 
-    def show_progress(self, news: Progress) -> None:
-        """Print the first result of each replica on a terminal."""
-        if isinstance(news, Reading) and self.session.out.interactive:
-            self.session.out.say(progress(news))
+    def show_progress(self, event: Progress) -> None:
+        """On a terminal, print a line when a replica has been read for the first time."""
+        if isinstance(event, Reading) and self.session.out.interactive:
+            self.session.out.say(progress(event))

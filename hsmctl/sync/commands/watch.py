@@ -1,4 +1,10 @@
-"""`sync watch`: check repeatedly and write one line for each change."""
+"""Defines `sync watch`, which repeats the sync check and prints one line for each change of its result.
+
+A check gives either a `CoverageReport`, which judges a real cluster by CloudWatch and cloudhsm-cli and consists of
+findings, or a comparison of replicas (HSMs or tokens that are read separately). This file compares two successive
+reports of the first kind; `rules/changes.py` does so for the second. The subject of a change is the key, replica or
+finding that changed.
+"""
 
 from __future__ import annotations
 
@@ -35,30 +41,33 @@ _NOT_CHECKED = "not checked"
 
 
 def evidence_changes(before: CoverageReport | None, after: CoverageReport) -> tuple[SyncChange, ...]:
-    """The changes since the check before. For a first check: the verdict and every finding."""
-    return tuple(_changes(before, after))
+    """Return how a cluster's verdict and findings changed since the previous check.
+
+    For a first check, where `before` is None, return the verdict and every finding.
+    """
+    return tuple(_iter_evidence_changes(before, after))
 
 
-def _changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[SyncChange]:
+def _iter_evidence_changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[SyncChange]:
     old_verdict = None if before is None else str(before.verdict)
     if old_verdict != after.verdict or (before and _unlisted_users(before) != _unlisted_users(after)):
         yield SyncChange(
             kind=SyncChangeKind.VERDICT, subject="", before=old_verdict, after=after.verdict, says=after.summary
         )
-    old_findings = _by_identity(before)
-    new_findings = _by_identity(after)
+    old_findings = _findings_by_identity(before)
+    new_findings = _findings_by_identity(after)
     for identity in {**old_findings, **new_findings}:
-        old = old_findings.get(identity)
-        new = new_findings.get(identity)
-        if old and new and _is_unchanged(old, new):
+        old_finding = old_findings.get(identity)
+        new_finding = new_findings.get(identity)
+        if old_finding and new_finding and _is_unchanged(old_finding, new_finding):
             continue
         kind, name, _ = identity
         yield SyncChange(
             kind=SyncChangeKind.FINDING,
             subject=f"{kind} {name}",
-            before=_state(old),
-            after=_state(new),
-            says=_says(new),
+            before=_state(old_finding),
+            after=_state(new_finding),
+            says=_finding_sentence(new_finding),
         )
 
 
@@ -67,23 +76,27 @@ def _unlisted_users(report: CoverageReport) -> list[str]:
 
 
 def _is_unchanged(old: CoverageFinding, new: CoverageFinding) -> bool:
-    """The numbers of a gap change at every check of a busy cluster, so only its HSMs count."""
+    """Return whether a finding is the same as in the previous check.
+
+    For counts that differ only the HSMs are compared, because on a busy cluster the numbers change at every check.
+    """
     if old.kind is EvidenceKind.COUNT and old.hsms:
         return (old.severity, old.hsms) == (new.severity, new.hsms)
     return (old.severity, old.sentence) == (new.severity, new.sentence)
 
 
-def _by_identity(report: CoverageReport | None) -> dict[tuple[str, str, str], CoverageFinding]:
+def _findings_by_identity(report: CoverageReport | None) -> dict[tuple[str, str, str], CoverageFinding]:
     if report is None:
         return {}
     return {finding.identity: finding for finding in report.findings}
 
 
 def _state(finding: CoverageFinding | None) -> str:
+    """Return the severity of a finding, or `fine` if there is none."""
     return finding.severity if finding else FINE
 
 
-def _says(finding: CoverageFinding | None) -> str:
+def _finding_sentence(finding: CoverageFinding | None) -> str:
     if finding is None:
         return ""
     if fix := str(finding.fix):
@@ -92,14 +105,17 @@ def _says(finding: CoverageFinding | None) -> str:
 
 
 def _result_changes(before: SyncResult | None, after: SyncResult) -> tuple[SyncChange, ...]:
-    """The changes since the check before, which has read the same sources."""
+    """Return the changes since the previous check, which has read the same sources."""
     if isinstance(after, EvidenceResult):
         return evidence_changes(before.report if isinstance(before, EvidenceResult) else None, after.report)
     return _comparison_changes(before if isinstance(before, ComparisonResult) else None, after)
 
 
 def _comparison_changes(before: ComparisonResult | None, after: ComparisonResult) -> tuple[SyncChange, ...]:
-    """The changes of the comparison, then those of each cluster, whose id begins their subjects."""
+    """Return the changes of a comparison, and then those of each cluster behind its tokens.
+
+    The subject of a cluster's change begins with the cluster's id.
+    """
     all_changes = list(changes(before.report if before else None, after.report))
     earlier_reports = {result.cluster.cluster_id: result.report for result in before.clusters} if before else {}
     for result in after.clusters:
@@ -129,8 +145,10 @@ class ChangeRow:
     replica: str | None
     """The replica on which the state of the key changed."""
     before: str | None
+    """The earlier state; null if there is none."""
     after: str
     says: str
+    """Details as a sentence; may be empty."""
 
 
 @verb(
@@ -186,11 +204,11 @@ def watch_sync(
         code = outcome.exit_code
         rows: tuple[ChangeRow, ...]
         if isinstance(outcome, HsmctlError):
-            rows = (_failed(outcome, now),)
+            rows = (_error_row(outcome, now),)
         else:
             rows = tuple(_row(change, now) for change in round_changes)
         if reads_only_keys and context.clients:
-            rows = tuple(map(_keys_only, rows))
+            rows = tuple(map(_add_keys_only_note, rows))
         session.show(WATCH, rows)
         session.out.flush()
     return code
@@ -199,26 +217,30 @@ def watch_sync(
 def watched(
     check: Callable[[], SyncResult], clock: Clock, *, every: float, count: int | None = None
 ) -> Iterator[tuple[SyncResult | HsmctlError, tuple[SyncChange, ...]]]:
-    """Repeat a check; yields its result and the changes. `every` is the time between the starts of two checks.
+    """Repeat a check, and yield each result with its changes since the previous result.
 
-    A failed check yields its error and is repeated. The same error is reported only once, and the next check
-    that ends gives its verdict even if that has not changed.
+    A check that fails yields its error instead, but the same error is not yielded twice in a row. The next check that
+    succeeds reports its verdict even if that has not changed.
+
+    Args:
+        every: The seconds between the starts of two checks.
+        count: The number of checks; None to go on for ever.
     """
     before: SyncResult | None = None
-    failure = ""
+    last_error = ""
     while count is None or count > 0:
         began = clock.monotonic()
         try:
             result = check()
         except HsmctlError as error:
-            if str(error) != failure:
+            if str(error) != last_error:
                 yield error, ()
-            failure = str(error)
+            last_error = str(error)
         else:
             round_changes = _result_changes(before, result)
-            if failure:
+            if last_error:
                 round_changes = _with_end_of_outage(round_changes, result)
-            failure = ""
+            last_error = ""
             yield result, round_changes
             before = result
         if count is not None:
@@ -228,10 +250,10 @@ def watched(
 
 
 def _with_end_of_outage(round_changes: Sequence[SyncChange], result: SyncResult) -> tuple[SyncChange, ...]:
-    """The verdicts of a check that follows an error, then its other changes."""
+    """Return the changes of the first check after an error: all its verdicts, then its other changes."""
     verdicts = [change for change in _result_changes(None, result) if change.kind == SyncChangeKind.VERDICT]
-    others = [change for change in round_changes if change.kind != SyncChangeKind.VERDICT]
-    return *(replace(verdict, before=_NOT_CHECKED) for verdict in verdicts), *others
+    other_changes = [change for change in round_changes if change.kind != SyncChangeKind.VERDICT]
+    return *(replace(verdict, before=_NOT_CHECKED) for verdict in verdicts), *other_changes
 
 
 def _row(change: SyncChange, now: datetime) -> ChangeRow:
@@ -246,8 +268,8 @@ def _row(change: SyncChange, now: datetime) -> ChangeRow:
     )
 
 
-def _keys_only(row: ChangeRow) -> ChangeRow:
-    """A verdict on replicas says what a check through a client host would add."""
+def _add_keys_only_note(row: ChangeRow) -> ChangeRow:
+    """Add to a verdict that only keys were compared, and how to check users and policies too."""
     if row.kind != SyncChangeKind.VERDICT:
         return row
     return replace(
@@ -258,7 +280,7 @@ def _keys_only(row: ChangeRow) -> ChangeRow:
     )
 
 
-def _failed(error: HsmctlError, now: datetime) -> ChangeRow:
+def _error_row(error: HsmctlError, now: datetime) -> ChangeRow:
     return ChangeRow(at=now, kind="error", subject="", replica=None, before=None, after=_NOT_CHECKED, says=str(error))
 
 
@@ -268,26 +290,26 @@ def _lines(rows: Sequence[ChangeRow], page: Page) -> list[str]:
     columns: tuple[Column[ChangeRow], ...] = (
         Column(title="", cell=lambda row: _mark(row).glyph),
         Column(title="TIME", cell=lambda row: instant(row.at)),
-        Column(title="WHAT", cell=_what),
+        Column(title="WHAT", cell=_what_cell),
         Column(title="BEFORE", cell=lambda row: row.before or "–"),
-        Column(title="AFTER", cell=_after),
-        Column(title="DETAILS", cell=_details, shrinks=True),
+        Column(title="AFTER", cell=_after_cell),
+        Column(title="DETAILS", cell=_details_cell, shrinks=True),
     )
     return table(columns, rows, wide=page.wide, width=page.width)
 
 
-def _what(row: ChangeRow) -> str:
+def _what_cell(row: ChangeRow) -> str:
     subject = row.subject or row.kind
     if row.replica:
         return f"{subject} on {row.replica}"
     return subject
 
 
-def _after(row: ChangeRow) -> str:
+def _after_cell(row: ChangeRow) -> str:
     return row.says if row.kind == SyncChangeKind.VERDICT else row.after
 
 
-def _details(row: ChangeRow) -> str:
+def _details_cell(row: ChangeRow) -> str:
     return "" if row.kind == SyncChangeKind.VERDICT else row.says
 
 
